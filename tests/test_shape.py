@@ -119,7 +119,9 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/sources/portal/bus.py",
         "node/alerts/notification_bus.py",
         "node/sharing/indicator/notification.py",
+        "node/wallet/secret_service.py",
     ),
+    "secretstorage": ("node/wallet/secret_service.py",),
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongodb/",)),
     "google": (

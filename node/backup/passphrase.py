@@ -1,4 +1,4 @@
-"""Changing the vault's passphrase, and making the TPM and the backup destinations follow at once."""
+"""Changing the vault's passphrase, and making the keyring, the TPM and the backup destinations follow at once."""
 
 from collections.abc import Callable
 
@@ -10,6 +10,7 @@ from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.home.trial_restore import is_trial
 from node.sessions.keys.key_calls import PassphraseChange
+from node.wallet.keyring import update_passphrase
 from node.wallet.passphrases import vault_bytes
 from node.wallet.rotation import change_passphrase
 from node.wallet.tpm import seal_and_verify
@@ -25,6 +26,7 @@ def replace_passphrase(
     """
     destinations = known_destinations(home)
     secrets = change_passphrase(home.vault, phrase, new_phrase)
+    update_passphrase(home, new_phrase)
     for known in destinations:
         if phrase is not None and known.destination.marker and not known.destination.is_new:
             mark_old_passphrase(home.backups, known.destination.key, is_old=True)

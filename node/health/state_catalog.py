@@ -47,6 +47,7 @@ from node.transport.setup import EXTRA_TORRC, ONION_KEYS, ONION_SEED, PERMANENT_
 from node.updates.preferences import UPDATE_PREFERENCES
 from node.upkeep.state import UPKEEP_STATE
 from node.wallet.eras import PERMANENT_VOTING_KEYS, VOTING_KEYS
+from node.wallet.keyring import KEYRING_PASSPHRASE
 from node.wallet.passphrases import NODE_ID
 from node.wallet.tpm import TPM_PASSPHRASE
 from node.wallet.web_credentials import LOST_LAUNCHER_ACCOUNT, WEB_CREDENTIALS
@@ -104,6 +105,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     TIER_INSTANCE,
     TIER_MARKER,
     TPM_PASSPHRASE,
+    KEYRING_PASSPHRASE,
     TRAFFIC,
     TRUSTED_BLOCK,
     UNFINISHED_BATCH,

@@ -23,8 +23,7 @@ from node.sessions.recording.request import NEEDS_AUDIT, RecordRequest
 from node.sharing.indicator import Decision, Question
 from node.sharing.indicator.notification import RECORDING_TITLE, notify
 from node.sharing.indicator.view import Choices
-from node.wallet.passphrases import keys_without_prompt, use_unlocked, vault_bytes
-from node.wallet.tpm import unseal
+from node.wallet.passphrases import keys_without_prompt, stored_passphrase, use_unlocked, vault_bytes
 from node.wallet.vault import Secrets, open_vault
 from pipeline.programs import python_command
 from pipeline.sources.wayland import find_socket
@@ -91,12 +90,13 @@ def unlock_unattended(home: Home, passphrase_file: str | None) -> Secrets:
     """Unlock the keys without a prompt, which would hang unseen on the console below a desktop. Raises CommandError."""
     secrets = keys_without_prompt(home, passphrase_file)
     if secrets is None:
-        if not home.tpm.exists():
+        if (phrase := stored_passphrase(home)) is None:
             raise UsageError(
                 "nothing can unlock the keys at login, where there is no terminal: run `lucid-node keys seal-tpm`, "
+                "`lucid-node keys seal-tpm --keyring` with an unlocked keyring, "
                 "or `lucid-node record --at-login --passphrase-file FILE`"
             )
-        secrets = open_vault(vault_bytes(home), unseal(home.tpm))
+        secrets = open_vault(vault_bytes(home), phrase)
     use_unlocked(home, secrets)
     return secrets
 

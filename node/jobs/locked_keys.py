@@ -27,7 +27,8 @@ LOCKED_KEYS: Final = "locked-keys"
 """The activity under which `status` and `doctor` report it."""
 _WAITING: Final = (
     "backups and other upkeep are waiting, because the keys are locked: open Lucid or run `lucid-node open` to unlock "
-    "them. With a TPM, `lucid-node keys seal-tpm` lets Lucid unlock them by itself"
+    "them. To unlock them at each login, have the desktop's keyring remember the passphrase on the Keys page, or run "
+    "`lucid-node keys seal-tpm`"
 )
 
 

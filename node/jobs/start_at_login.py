@@ -9,8 +9,8 @@ from node.appliance.service import served_home
 from node.exits import UsageError
 from node.home import data_directory
 from node.home.data_directory import Home
-from node.wallet.passphrases import keys_without_prompt, passphrase_of, vault_bytes
-from node.wallet.tpm import unseal
+from node.wallet.keyring import is_remembered, remember_passphrase
+from node.wallet.passphrases import keys_without_prompt, passphrase_of, stored_passphrase, vault_bytes
 from node.wallet.vault import needs_passphrase, open_vault
 
 
@@ -31,7 +31,7 @@ def login_start(home: Home) -> LoginStart:
     """Return whether the node starts at login. Raises CommandError."""
     command = autostart_command(_entry(home))
     is_manual = not has_service(home) and home.vault.exists()
-    has_passphrase = home.tpm.exists() or " --passphrase-file " in (command or "")
+    has_passphrase = home.tpm.exists() or is_remembered(home) or " --passphrase-file " in (command or "")
     return LoginStart(
         _entry(home),
         command,
@@ -51,6 +51,14 @@ def enable_login_start(home: Home, passphrase_file: str | None = None) -> LoginS
     return login_start(home)
 
 
+def unlock_at_login(home: Home, phrase: bytes | None) -> LoginStart:
+    """Have the keyring remember the vault's checked passphrase, and start the node at login. Raises CommandError."""
+    if phrase is not None:
+        remember_passphrase(home, phrase)
+    state = login_start(home)
+    return state if state.command or has_service(home) else enable_login_start(home)
+
+
 def disable_login_start(home: Home) -> LoginStart:
     """Stop starting the node at login. A running node continues. Raises CommandError."""
     remove_autostart(_entry(home))
@@ -67,9 +75,9 @@ def unattended_passphrase(home: Home, passphrase_file: str | None) -> bytes | No
     vault = vault_bytes(home)
     if not needs_passphrase(vault) or data_directory.passphrase_file(passphrase_file):
         return passphrase_of(vault, passphrase_file, str(home.vault))
-    if not home.tpm.exists():
-        raise UsageError("the keys are locked, and neither a passphrase file nor the TPM can unlock them")
-    open_vault(vault, phrase := unseal(home.tpm))
+    if (phrase := stored_passphrase(home)) is None:
+        raise UsageError("the keys are locked, and no passphrase file, TPM or unlocked keyring can unlock them")
+    open_vault(vault, phrase)
     return phrase
 
 

@@ -148,7 +148,7 @@ REDO_LOG: Final = SessionPart("redo log", OnDelete.KEPT, InBackup.OMITTED, OnScr
 TABLE_PATHS: Final = ("store", "redo")
 """The entries that hold the tables. A backup copies their rows, not their files."""
 MACHINE_PATHS: Final = (
-    *("vault", "vault.tpm", "ballast", "replicas", "chain", "traffic", "backups", "restoring"),
+    *("vault", "vault.tpm", "vault.keyring", "ballast", "replicas", "chain", "traffic", "backups", "restoring"),
     *("control", "onion.socket", "tor", "log", "crash.txt", "search.lock", "access.local", "since", "failures"),
     "replicas.location",
     "upkeep",

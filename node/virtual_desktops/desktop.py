@@ -2,8 +2,8 @@
 
     X server ←── bubblewrap: separate PID namespace ── D-Bus ── window manager ── everything that guests start
 
-Programs run as the owner and can access the owner's files, but not Lucid's processes or data directory, and `sudo` does
-not work. Even without a sandbox, the control sockets of all data directories refuse them
+Programs run as the owner and can access the owner's files, but not Lucid's processes, its data directory or the
+keyring, and `sudo` does not work. Even without a sandbox, the control sockets of all data directories refuse them
 (node/control/guest_processes).
 """
 
@@ -44,7 +44,10 @@ from pipeline.system_packages import install_command
 
 MANAGERS: Final = ("openbox", "x-window-manager")
 TERMINALS: Final = ("xterm", "x-terminal-emulator")
-OF_OTHER_SESSIONS: Final = ("WAYLAND_DISPLAY", "SESSION_MANAGER", "DBUS_SESSION_BUS_ADDRESS", "DESKTOP_STARTUP_ID")
+OF_OTHER_SESSIONS: Final = (
+    *("WAYLAND_DISPLAY", "SESSION_MANAGER", "DESKTOP_STARTUP_ID"),
+    *("DBUS_SESSION_BUS_ADDRESS", "GNOME_KEYRING_CONTROL"),
+)
 NOT_TRACED: Final = (
     "The desktop's programs cannot be traced, so the audit trail misses short-lived programs and all opened files. "
     f"Tracing needs a system that allows ptrace, and these packages: {install_command('strace bubblewrap')}"

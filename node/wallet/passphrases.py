@@ -163,6 +163,24 @@ def keys_without_prompt(home: Home, option: str | None) -> Secrets | None:
     return open_data(data, option, str(home.vault))
 
 
+def stored_passphrase(home: Home) -> bytes | None:
+    """Return the passphrase from the TPM or else the desktop's keyring, if any. Raises the TPM's UnavailableError.
+
+    Use it only to start the node or a login's recorder. Unlike the TPM, the keyring must never unlock a command.
+    """
+    from node.wallet.keyring import recall_passphrase  # most commands need neither
+    from node.wallet.tpm import unseal
+
+    if not home.tpm.exists():
+        return recall_passphrase(home)
+    try:
+        return unseal(home.tpm)
+    except UnavailableError:
+        if (phrase := recall_passphrase(home)) is None:
+            raise
+        return phrase
+
+
 def use_unlocked(home: Home, secrets: Secrets) -> None:
     """Prepare this process as `unlock` does, for keys that the daemon has handed to it."""
     _disable_core_dumps()

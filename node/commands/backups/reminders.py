@@ -46,4 +46,4 @@ def describe_login_start(state: "LoginStart") -> Iterator[str]:
     yield "If it does not, as with Sway, labwc and i3, add this command to its start-up file:"
     yield f"  {state.command}"
     if state.needs_unlock:
-        yield "A notification will ask you to unlock the keys. With a TPM, `lucid-node keys seal-tpm` avoids that."
+        yield "A notification will ask you to unlock the keys. `lucid-node keys seal-tpm --keyring` avoids that."

@@ -26,7 +26,9 @@ from node.home.data_directory import Home
 from node.jobs.calls import START_JOB
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
+from node.jobs.start_at_login import unattended_passphrase
 from node.text.console import Console
+from node.wallet.keyring import is_remembered
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import new_passphrase, passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase
@@ -49,7 +51,7 @@ def open_web_ui(args: argparse.Namespace, home: Home, console: Console) -> int:
         return _change_menu(args, home, console)
     has_browser = not args.no_browser and data_directory.display() is not None
     show = partial(_show_link, console, has_browser=has_browser)
-    daemon = BackgroundDaemon(home)
+    daemon = BackgroundDaemon(home, args.page)
     if args.at_login:
         from node.commands.getting_started.open_at_login import run_at_login  # it loads the X11 and D-Bus libraries
 
@@ -131,8 +133,12 @@ def _start_if_unlocked(args: argparse.Namespace, home: Home, daemon: BackgroundD
     if not listen or listen.startswith("unix:"):
         raise no_web_ui_error(home)
     vault = vault_bytes(home)
+    phrase = None
+    if is_remembered(home):
+        with suppress(CommandError):  # the owner is asked instead
+            phrase = unattended_passphrase(home, args.passphrase_file)
     try:
-        phrase = passphrase_of(vault, args.passphrase_file, str(home.vault), home.tpm)
+        phrase = phrase or passphrase_of(vault, args.passphrase_file, str(home.vault), home.tpm)
     except CommandError:
         if sys.stdin.isatty() or data_directory.passphrase_file(args.passphrase_file) or not needs_passphrase(vault):
             raise
@@ -222,6 +228,7 @@ def define_open(parser: CommandParser) -> None:
             "lucid-node open --at-login",
         ],
     )
+    parser.add_argument("page", metavar="PAGE", nargs="?", default="/", help="the page to show, such as /backups")
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument(
         "--no-browser",

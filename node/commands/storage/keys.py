@@ -9,11 +9,13 @@ from pathlib import Path
 
 from node.appliance import recovery
 from node.backup.passphrase import replace_passphrase
+from node.commands.backups.reminders import describe_login_start
 from node.commands.options import CommandParser, logged, not_logged
 from node.control.client import answers
 from node.exits import DONE, NO, ErrorId, UnavailableError, UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home, passphrase_file
+from node.jobs.start_at_login import unlock_at_login
 from node.sessions.keys.key_export import (
     check_stored_sessions,
     export,
@@ -24,6 +26,7 @@ from node.sessions.keys.key_export import (
 )
 from node.text.console import Console, format_count, shell_word
 from node.tor.onion import reader_key
+from node.wallet.keyring import forget_passphrase
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
 from node.wallet.tpm import seal_and_verify
 from node.wallet.vault import Secrets, is_vault
@@ -205,11 +208,19 @@ def change_vault_passphrase(args: argparse.Namespace, home: Home, console: Conso
 
 
 def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Let this machine's TPM unlock the vault, or with --remove stop using the TPM."""
+    """Let this machine's TPM or the desktop's keyring unlock the vault, or with --remove stop using it."""
     home.check()
     if args.remove:
-        home.tpm.unlink(missing_ok=True)
-        console.say("The vault can now be unlocked only with its passphrase.")
+        if args.keyring:
+            forget_passphrase(home)
+        else:
+            home.tpm.unlink(missing_ok=True)
+        if home.tpm.exists() or home.keyring.exists():
+            console.say(
+                f"The vault can now be unlocked with its passphrase or the {'TPM' if args.keyring else 'keyring'}."
+            )
+        else:
+            console.say("The vault can now be unlocked only with its passphrase.")
         console.result({"sealed": False})
         return DONE
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault))
@@ -217,11 +228,16 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(
             "this vault has no passphrase, so anyone can open it: set one with `lucid-node keys change-passphrase`"
         )
-    seal_and_verify(home.tpm, phrase)
-    console.say(
-        "The vault now unlocks automatically on this machine, as long as its boot configuration does not change."
-    )
-    console.say("Keep the passphrase: you need it on other machines, and on this one after a firmware update.")
+    if args.keyring:
+        login = unlock_at_login(home, phrase)
+        console.say("The desktop's keyring now unlocks the vault, for you and for any program that runs as you.")
+        console.say("Keep the passphrase: you need it to restore a backup.", *describe_login_start(login))
+    else:
+        seal_and_verify(home.tpm, phrase)
+        console.say(
+            "The vault now unlocks automatically on this machine, as long as its boot configuration does not change."
+        )
+        console.say("Keep the passphrase: you need it on other machines, and on this one after a firmware update.")
     console.result({"sealed": True})
     return DONE
 
@@ -288,7 +304,7 @@ def define_keys(parser: CommandParser) -> None:
     )
     parser.add_command("rotate", "use a new master key for future recordings", _define_rotate)
     parser.add_command("change-passphrase", "set or change the vault's passphrase", _define_change_passphrase)
-    parser.add_command("seal-tpm", "let this machine's TPM unlock the vault", _define_seal_tpm)
+    parser.add_command("seal-tpm", "let this machine's TPM or the desktop's keyring unlock the vault", _define_seal_tpm)
     parser.add_command(
         "client-auth", "generate an onion client authorisation key", _define_client_auth, aliases=["reader"]
     )
@@ -372,11 +388,14 @@ def _define_seal_tpm(parser: CommandParser) -> None:
     parser.describe(
         logged(seal_by_tpm),
         "The node can then start without a passphrase being typed. The passphrase continues to work.",
-        examples=["lucid-node keys seal-tpm"],
+        "With --keyring, the node starts and unlocks when you log in to your desktop. Other commands still ask for "
+        "the passphrase, but any program that runs as you can obtain it while the keyring is unlocked.",
+        examples=["lucid-node keys seal-tpm", "lucid-node keys seal-tpm --keyring"],
     )
     parser.add_argument(
-        "--remove", action="store_true", help="stop using the TPM, so that only the passphrase unlocks the vault"
+        "--keyring", action="store_true", help="remember the passphrase with the desktop's keyring instead of the TPM"
     )
+    parser.add_argument("--remove", action="store_true", help="stop using the TPM, or with --keyring the keyring")
 
 
 def _define_client_auth(parser: CommandParser) -> None:

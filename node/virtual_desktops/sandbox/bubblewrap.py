@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from node.appliance.access_units import SOCKETS
-from node.home.data_directory import Home
+from node.home.data_directory import Home, keyring_paths
 from node.text.console import shell_word
 from node.virtual_desktops.sandbox.abstract_sockets import (
     SLIRP_RESOLVER,
@@ -112,6 +112,11 @@ def wrap_with_owners_files(home: Path) -> list[str]:
     for folder in sorted(hidden):
         if hidden.isdisjoint(folder.parents):
             command += ["--tmpfs", str(folder)]
+    # The desktop's own bus would start a second keyring service on the owner's files.
+    keyring = {Path(os.path.realpath(path)) for path in keyring_paths() if os.path.exists(path)}
+    for path in sorted(keyring):
+        if {Path(_RUNTIME), *hidden, *keyring}.isdisjoint(path.parents):
+            command += _cover(str(path))
     return [*command, "--"]
 
 
@@ -253,8 +258,11 @@ def _hide(folder: Path, private: set[Path]) -> Iterator[MountOption]:
         yield from map(_show, sorted(entries - private))
         yield "--remount-ro", str(folder)
         return
-    for path in map(str, sorted(private)):
-        yield ("--tmpfs", path, "--remount-ro", path) if os.path.isdir(path) else ("--ro-bind", os.devnull, path)
+    yield from map(_cover, map(str, sorted(private)))
+
+
+def _cover(path: str) -> MountOption:
+    return ("--tmpfs", path, "--remount-ro", path) if os.path.isdir(path) else ("--ro-bind", os.devnull, path)
 
 
 def _show(path: Path) -> MountOption:

@@ -5,6 +5,7 @@ import time
 from base64 import b64decode
 from typing import Final
 
+import trio
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
@@ -12,7 +13,7 @@ from node.control.client import ask
 from node.health import check_home as at_home
 from node.health.calls import STATUS
 from node.home.data_directory import Home
-from node.jobs.start_at_login import has_service
+from node.jobs.start_at_login import has_service, unlock_at_login
 from node.sessions.keys.key_calls import (
     CHANGE_PASSPHRASE,
     DRILL_KEYS,
@@ -24,11 +25,13 @@ from node.sessions.keys.key_calls import (
     RotateKeysArguments,
 )
 from node.sessions.keys.key_restore_test import FAULTS_MAX, load_key_test
-from node.wallet.passphrases import validate_new_passphrase
+from node.wallet.keyring import forget_passphrase, is_remembered
+from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
 from node.web.accounts import Scope
 from node.web.auth import Form, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
+from node.web.login import PASSPHRASE_CHECKS
 from node.web.rendering import download_headers, page, restart_page, see_other
 from node.web.request_log import logs
 from pipeline.proofs.fingerprint import fingerprint
@@ -47,6 +50,7 @@ def keys(home: Home) -> dict[str, object]:
         "faults_max": FAULTS_MAX,
         "findings": [*at_home.vault(home), *at_home.check_restore_test(home)],
         "services": _services(home),
+        "is_remembered": is_remembered(home),
     }
 
 
@@ -97,6 +101,24 @@ async def change_vault_passphrase(request: Request, ask: DaemonClientDep, sent: 
     asked = ChangePassphraseArguments(vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
     change = await ask(CHANGE_PASSPHRASE, asked)
     return page(request, "keys.html", await ask.run_in_thread(keys), change=change, path="/keys")
+
+
+@router.post("/keys/remember", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), logs("remember passphrase")])
+async def remember_vault_passphrase(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Start the node at each login, and let the desktop's keyring unlock it."""
+    home = ask.home
+    request.app.state.attempts.take("vault passphrase")
+    await trio.to_thread.run_sync(
+        lambda: unlock_at_login(home, open_typed(vault_bytes(home), sent["vault"])[0]), limiter=PASSPHRASE_CHECKS
+    )
+    return see_other("/keys#keyring")
+
+
+@router.post("/keys/forget", dependencies=[needs(Scope.OPERATE), logs("forget passphrase")])
+async def forget_vault_passphrase(ask: DaemonClientDep) -> Response:
+    """Ask for the passphrase at each login again."""
+    await ask.run_in_thread(forget_passphrase)
+    return see_other("/keys#keyring")
 
 
 @router.post("/keys/drill", dependencies=[needs(Scope.OPERATE), logs("check keys")])

@@ -19,6 +19,8 @@ _SENTENCES: Final = {
     "export keys": (_("{who} downloaded a key backup"), _("download a key backup")),
     "check keys, check key backup": (_("{who} tested a key backup"), _("test a key backup")),
     "keys change-passphrase": (_("{who} changed the passphrase of the keys"), _("change the passphrase of the keys")),
+    "remember passphrase": (_("{who} had the keyring remember the passphrase"), _("remember the passphrase")),
+    "forget passphrase": (_("{who} had the keyring forget the passphrase"), _("forget the remembered passphrase")),
     "rotate keys": (_("{who} replaced a key"), _("replace a key")),
     "start recording, record": (_("{who} started recording {session}"), _("start a recording")),
     "start sharing, share": (_("{who} started sharing in {session}"), _("share a desktop")),

@@ -3,6 +3,7 @@
 import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 import trio
@@ -48,6 +49,13 @@ def _at(*allowed: SetupStep) -> Any:
             yield
 
     return Depends(check)
+
+
+def _remembers(request: Request, sent: Form) -> bool:
+    """Return whether the owner wants the keyring to remember the passphrase, and note that in the log."""
+    if is_ticked := "remember" in sent:
+        add_log_details(request, remember="true")
+    return is_ticked
 
 
 async def step_page(request: Request, error: CommandError | None = None, link: str = "") -> Response:
@@ -103,7 +111,8 @@ async def show_step(request: Request) -> Response:
 @router.post("/setup/create", dependencies=[_at(SetupStep.CREATE), logs("create keys")])
 async def create_keys(request: Request, sent: Form) -> Response:
     """Create the data directory and its keys."""
-    await trio.to_thread.run_sync(_steps(request).create_keys, sent["passphrase"], sent["again"])
+    create = partial(_steps(request).create_keys, remember=_remembers(request, sent))
+    await trio.to_thread.run_sync(create, sent["passphrase"], sent["again"])
     return see_other("/setup")
 
 
@@ -149,7 +158,8 @@ async def finish_setup(request: Request) -> Response:
 async def unlock_vault(request: Request, sent: Form) -> Response:
     """Start the daemon with the vault's passphrase."""
     request.app.state.attempts.take("vault")
-    await trio.to_thread.run_sync(_steps(request).unlock, sent["passphrase"])
+    unlock = partial(_steps(request).unlock, remember=_remembers(request, sent))
+    await trio.to_thread.run_sync(unlock, sent["passphrase"])
     return see_other("/setup")
 
 

@@ -8,7 +8,7 @@ from node.backup.restores.target import check_target
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.trial_restore import answer_trial
-from node.jobs.start_at_login import enable_login_start
+from node.jobs.start_at_login import enable_login_start, unlock_at_login
 from node.sessions.keys.key_export import check_export, export
 from node.wallet.new_home import create_home
 from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
@@ -45,11 +45,13 @@ class SetupSteps:
         self._keys: tuple[bytes, Secrets] | None = None
         """The new vault's passphrase and content, until the daemon has been started with them."""
 
-    def create_keys(self, typed: str, again: str) -> None:
-        """Create the data directory."""
+    def create_keys(self, typed: str, again: str, *, remember: bool = False) -> None:
+        """Create the data directory. If only the keyring fails, the error belongs to the next step."""
         phrase = validate_new_passphrase(typed, again)
         self._keys = phrase, create_home(self.home, phrase)
         self.step = SetupStep.BACKUP
+        if remember:
+            unlock_at_login(self.home, phrase)
 
     def export_keys(self) -> bytes:
         """Return a key export with the vault's passphrase, so that there is only one to remember."""
@@ -94,12 +96,14 @@ class SetupSteps:
         """Start the daemon with the new keys."""
         self._start(self._new_keys()[0])
 
-    def unlock(self, typed: str) -> None:
+    def unlock(self, typed: str, *, remember: bool = False) -> None:
         """Start the daemon if this is the vault's passphrase."""
         try:
             phrase, _ = open_typed(vault_bytes(self.home), typed)
         except WrongPassphraseError:
             raise CheckFailedError("this passphrase is wrong: try again", ErrorId.PASSPHRASE_WRONG) from None
+        if remember:
+            unlock_at_login(self.home, phrase)
         self._start(phrase)
 
     def may_restore(self) -> bool:

@@ -42,7 +42,7 @@ UNREPORTED = {
     ),
     _removed("upkeep"): "every job runs once more",
     _removed("sync/ sync/final"): "written again for a later final block; until then, several peers are compared",
-    _removed("access.local/* agreements/* web/* portal/* policies/* machines names/* vault.tpm torrc updates"): (
+    _removed("access.local/* agreements/* web/* portal/* policies/* machines names/* vault.* torrc updates"): (
         "the same as after the owner has revoked or removed it"
     ),
     _removed("alerts/* failures/* jobs/* journals/ moving leaving network.provisional network*next"): (

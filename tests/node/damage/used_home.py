@@ -48,6 +48,7 @@ from node.sessions.storage.tiers import offload_settings
 from node.sharing.reconnecting.agreements import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.transport.setup import onion_keys, onion_seed
 from node.updates.preferences import request_update
+from node.wallet.keyring import write_sealed
 from node.wallet.passphrases import unlock
 from node.wallet.sign_in_factors import STEP_S, code_at
 from node.web.accounts import Accounts, Scope
@@ -233,6 +234,7 @@ def enter_bucket_keys(home):
 def use_rare_features(used):
     home = used.home
     used.run("keys", "seal-tpm")
+    write_sealed(home, bytes(range(32)), PASSPHRASE.encode())
     save_check(home.backups, str(used.root / "backup"), "a check has failed")
     enter_bucket_keys(home)
     home.torrc.write_text("ConnectionPadding 1\n")

@@ -130,15 +130,19 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
 
 def test_keys_page_shows_restore_test_faults() -> None:
     drill = Drill(AT, "keys.backup", 1, 3, 1, ("it holds another node's identity",))
-    page = render(
-        "keys.html", node="ab" * 32, fingerprint="", account=None, drill=drill, findings=[], services=[], faults_max=100
-    )
+    values = {
+        "fingerprint": "",
+        "account": None,
+        "findings": [],
+        "services": [],
+        "faults_max": 100,
+        "is_remembered": False,
+    }
+    page = render("keys.html", node="ab" * 32, drill=drill, **values)
     assert "it holds another node&#39;s identity" in page
     assert "Only the first" not in page
     many = replace(drill, faults=drill.faults * 100)
-    assert "Only the first 100 errors" in render(
-        "keys.html", node="", fingerprint="", account=None, drill=many, findings=[], services=[], faults_max=100
-    )
+    assert "Only the first 100 errors" in render("keys.html", node="", drill=many, **values)
 
 
 def test_home_page_claims_only_what_is_true(tmp_path: Path) -> None:
