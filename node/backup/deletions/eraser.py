@@ -20,6 +20,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
 from node.backup.deletions.old_versions import find_in_old_versions
+from node.backup.deletions.provisional import add_provisional, list_provisional, read_provisional
 from node.backup.deletions.rewriting import SnapshotRewriter
 from node.backup.deletions.tombstones import StoredTombstones, Tombstone, local_tombstones, with_records
 from node.backup.storage.digests import DigestTable
@@ -32,6 +33,7 @@ from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.registry import possibly_stored
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.backup_destinations.strays import StraySearch
+from node.home.trial_restore import earlier_deletions, is_assumed_replacement
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DestinationFullError
 from node.sessions.deletions.queries import DELETIONS
@@ -96,13 +98,18 @@ class DestinationEraser:
         deleted = sessions_in(self._reader, DELETIONS) | self.stored.tombstones.keys()
         return deleted - sessions_in(self._reader, HOLDS)
 
+    def withheld(self) -> set[SessionId]:
+        """Return the deleted sessions that stay until the owner confirms that this directory replaces its original."""
+        return earlier_deletions(self._known.state) - self.stored.tombstones.keys()
+
     def announce(self, *, append_only: bool, fresh: str = "") -> None:
         """Store the tombstones that the destination lacks. `fresh` names a snapshot that has just been written."""
-        deleted = self.deleted()
+        is_provisional = is_assumed_replacement(self._known.state)
+        deleted = self.deleted() - self.withheld()
         if not deleted:
             return
         self._fresh = fresh
-        self._state = blake3(b"".join(sorted(deleted))).hexdigest()
+        self._state = blake3(b"".join(sorted(deleted)) + b"provisional" * is_provisional).hexdigest()
         checked = self._checked()
         self._unchecked = [snapshot for name, snapshot in self.catalog.readable.items() if name not in checked]
         self.is_pending = bool(self._unchecked) or not checked
@@ -113,17 +120,25 @@ class DestinationEraser:
         tombstones = self._rewriter.tombstones
         tombstones.update({session: self.stored.tombstones.get(session) or local[session] for session in deleted})
         self._survey(local)
+        self._store_tombstones(append_only=append_only, is_provisional=is_provisional)
+
+    def _store_tombstones(self, *, append_only: bool, is_provisional: bool) -> None:
         for generation, series in enumerate(reversed(self.catalog.series)):
+            lists = list_provisional(self._store, series) if is_provisional else []
+            listed = read_provisional(self._store, series, self._known.lineage().intersection(lists))
             missing = [
                 (session, tombstone)
-                for session, tombstone in sorted(tombstones.items())
-                if tombstone.generation <= generation and not self.stored.has(series, session)
+                for session, tombstone in sorted(self._rewriter.tombstones.items())
+                if tombstone.generation <= generation and not self.stored.has(series, session) and session not in listed
             ]
             if missing and self.catalog.names(series):
+                add = partial(self.stored.add, series, missing)
+                if is_provisional:
+                    add = partial(add_provisional, self._known, self.stored, series, self.catalog.names()[-1], missing)
                 if append_only:
-                    self.stored.add(series, missing)
+                    add()
                 else:
-                    self._write(partial(self.stored.add, series, missing), self._remove_listed_chunks)
+                    self._write(add, self._remove_listed_chunks)
                 self._announced.add(series)
 
     def _write(self, write: Callable[[], object], make_room: Callable[[], None]) -> None:

@@ -9,6 +9,7 @@ from typing import Final
 from consensus.ids import Millis, SessionId
 from node.backup.calls import ErasureRow
 from node.backup.deletions.eraser import DestinationEraser
+from node.backup.deletions.replacement import review_replacement
 from node.backup.storage.listing import list_chunks
 from node.backup.storage.locks import DestinationLocks
 from node.backup_destinations import registry
@@ -34,6 +35,7 @@ from node.text.console import format_count
 from node.wallet.vault import Secrets
 
 _UNTIL_REACHED: Final = "the next backup there, or until a running node reaches it"
+_IN_TRIAL: Final = "this is a trial restore"
 _UNTIL_ALLOWED: Final = "you run `lucid-node backup --no-append-only` there with permission to delete"
 
 
@@ -107,9 +109,7 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
             return []
         if is_trial(home.backups):
             kept = ((each, _owed(home.backups, each, reader)) for each in registry.all_destinations(home.backups))
-            return [
-                DestinationErasure(each, left, "this is a trial restore", UNTIL_REPLACED) for each, left in kept if left
-            ]
+            return [DestinationErasure(each, left, _IN_TRIAL, UNTIL_REPLACED) for each, left in kept if left]
         reached = [_attempt(home, secrets, reader, known) for known in destinations if not known.is_away]
         results = {result.destination.key: result for result in reached}
         # The keys may have shown that a connected disk is another one than it seemed, so the list is read again.
@@ -167,6 +167,8 @@ def _erase(
     locks = DestinationLocks(store, key, known, append_only=append_only)
     with locks.writing():
         eraser = DestinationEraser(store, secrets, reader, known, locks)
+        if review_replacement(secrets, known, eraser.catalog):
+            return replace(before, reason=_IN_TRIAL, until=UNTIL_REPLACED)
         eraser.announce(append_only=append_only)
         if not append_only:
             if eraser.is_pending:
@@ -194,4 +196,5 @@ def _erase(
         return replace(
             before, remaining=eraser.in_old_versions, reason="the bucket has versioning", until=UNTIL_EXPIRED
         )
-    return replace(before, remaining=frozenset())
+    withheld = before.remaining & eraser.withheld()
+    return replace(before, remaining=withheld, reason="the deletion was made in a trial restore", until=UNTIL_REPLACED)

@@ -6,12 +6,12 @@ from pathlib import Path
 from consensus.ids import SessionId
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.provisional import list_provisional
-from node.backup.deletions.replacement import find_local_original
+from node.backup.deletions.replacement import find_local_original, review_replacement
 from node.backup.restores.findings import report_replaced
 from node.backup.storage.inventory import Origin
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.paths import BackupPaths
-from node.backup_destinations.registry import load_receipts, possible_copies
+from node.backup_destinations.registry import expect_sessions, load_receipt, load_receipts, possible_copies
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import UnavailableError, explain_os_errors
 from node.home.trial_restore import (
@@ -53,10 +53,14 @@ def check_may_back_up(eraser: DestinationEraser, known: DestinationCache) -> Non
         raise DeclaredTrialError(eraser.catalog.store.title)
 
 
-def describe_origin(eraser: DestinationEraser, known: DestinationCache, *, has_living_original: bool) -> Origin:
-    """Return what a new snapshot says about this data directory."""
-    state, restore = known.state, load_unanswered(known.state)
-    withheld = eraser.deleted() - eraser.stored.tombstones.keys() if has_living_original else ()
+def review_origin(secrets: Secrets, eraser: DestinationEraser, known: DestinationCache) -> Origin:
+    """Look for a living original as `review_replacement` does, and return what a new snapshot says about its writer."""
+    state, withheld = known.state, frozenset[SessionId]()
+    if review_replacement(secrets, known, eraser.catalog):
+        withheld = frozenset(eraser.deleted() - eraser.stored.tombstones.keys())
+        if (receipt := load_receipt(state, known.key)) is not None:  # the original puts back what was erased
+            expect_sessions(state, receipt, withheld)
+    restore = load_unanswered(state)
     restored = 0 if restore is None else max(1, restore.at)
     return Origin(os.uname().nodename, is_trial(state), bool(withheld), restored, str(state.parent.resolve()))
 

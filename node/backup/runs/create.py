@@ -17,11 +17,11 @@ from consensus.records import pack
 from node.backup.deletions.eraser import DestinationEraser, keep_reserve
 from node.backup.deletions.old_versions import note_versioning
 from node.backup.deletions.prune import Pruner, compare_all, prune_without_snapshot, select_retained
-from node.backup.deletions.replacement import mark_replacement, review_replacement
+from node.backup.deletions.replacement import mark_replacement
 from node.backup.last_run import describe_deleted_elsewhere
 from node.backup.options import BackupOptions, includes_recordings
 from node.backup.restores.findings import save_missing_sessions
-from node.backup.restores.trial import DeclaredTrialError, check_may_back_up, describe_origin, notice_replacement
+from node.backup.restores.trial import DeclaredTrialError, check_may_back_up, notice_replacement, review_origin
 from node.backup.runs.pieces import PieceUploader
 from node.backup.runs.recordings import RecordingBackup
 from node.backup.runs.surveys import SurveyCache
@@ -225,13 +225,21 @@ def back_up(
             """Back up. On a full destination, free what can be freed before raising the error."""
             eraser = new_eraser()
             check_may_back_up(eraser, known)
-            is_alive = review_replacement(secrets, known, eraser.catalog)
-            origin = describe_origin(eraser, known, has_living_original=is_alive)
+            origin = review_origin(secrets, eraser, known)
             warnings.extend(notice for notice in notice_replacement(eraser, known) if notice not in warnings)
             may_erase, has_network = may_erase_backups(paths.state), source.sessions.network_file.exists()
-            deleted = eraser.deleted()
             run = _Run(
-                source, options, reader, known, locks, eraser, deleted, wall_ms(), may_erase, has_network, origin
+                source,
+                options,
+                reader,
+                known,
+                locks,
+                eraser,
+                eraser.deleted(),
+                wall_ms(),
+                may_erase,
+                has_network,
+                origin,
             )
             collected = None
             try:

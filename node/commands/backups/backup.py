@@ -1,13 +1,15 @@
 """`backup` and `backup add`, which create snapshots, and the list of the other subcommands."""
 
 import argparse
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from node.appliance.outdated_units import check_units
 from node.backup.deletions.erasure import erasing_afterwards
+from node.backup.deletions.replacement import assume_replacement
 from node.backup.options import options_from_config
 from node.backup.restores.trial import check_may_add
 from node.backup.runs.create import BackupResult, back_up_and_record
@@ -42,8 +44,9 @@ from node.commands.backups.selection import (
 )
 from node.commands.backups.snapshots import define_check, define_forget, define_list, define_unlock
 from node.commands.options import CommandParser, logged
-from node.exits import DONE, NO, UsageError
+from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
+from node.home.settings import Config
 from node.home.trial_restore import is_trial
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.runtime.startup import permanent_imports
@@ -67,6 +70,7 @@ def backup(args: argparse.Namespace, home: Home, console: Console) -> int:
         return with_destination(_back_up_to)(args, home, console)
     home.check()
     secrets = unlock(home, args.passphrase_file)
+    _assume_replacement(home, secrets, console, _open_each(home, console, targets))
     _apply_retention(home, secrets, console)
     with erasing_afterwards(home, secrets, console.warn):
         runs = back_up_connected(
@@ -125,12 +129,29 @@ def _back_up_to(
     )
     secrets = unlocked or unlock(home, args.passphrase_file)
     remember_destination(home.backups, store.title, selected_settings(args, home))
+    if unlocked is None:  # `backup add` is no answer
+        _assume_replacement(home, secrets, console, [store])
     _apply_retention(home, secrets, console)
     with erasing_afterwards(home, secrets, console.warn):
         source = BackupSource.of(home, BACKUP_CHECKS)
         made = back_up_and_record(source, secrets, store, options, progress_reporter(console, "sent"))
     console.result(_report_backup(home, console, made, [*made.warnings, *destination_warnings(store, home.path)]))
     return NO if made.faults else DONE
+
+
+def _open_each(home: Home, console: Console, targets: list[Config]) -> Iterator[ObjectStore]:
+    for config in targets:
+        # The backup that follows reports a destination that cannot be opened.
+        with (
+            suppress(CommandError, OSError),
+            open_destination(config, partial(exit_socks, home, config, console)) as store,
+        ):
+            yield store
+
+
+def _assume_replacement(home: Home, secrets: Secrets, console: Console, stores: Iterable[ObjectStore]) -> None:
+    if notice := assume_replacement(home, secrets, stores):
+        console.warn(notice)
 
 
 def _apply_retention(home: Home, secrets: Secrets, console: Console) -> None:

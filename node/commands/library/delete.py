@@ -11,7 +11,7 @@ from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
-from node.home.trial_restore import is_trial
+from node.home.trial_restore import is_trial, is_unconfirmed
 from node.sessions.calls import (
     DELETE,
     DELETE_SESSIONS,
@@ -148,7 +148,8 @@ def _format_plans(plans: list[PlannedDeletion], home: Home) -> Iterator[str]:
             what = f"was deleted at {format_time(plan['deletion']['at'])}"
         yield f"  {plan['session'][:12]}  {format_time(plan['started'])}  {what}{label}"
     if any(plan["deletion"] is None for plan in plans):
-        where = "here, in backups and on storage nodes" if home.network.exists() else "here and in backups"
+        reaches_replicas = home.network.exists() and not is_unconfirmed(home.backups)
+        where = "here, in backups and on storage nodes" if reaches_replicas else "here and in backups"
         if is_trial(home.backups):
             where = "but only in this trial restore"
         yield f"The recording, audit trail, label, notes and bookmarks will be deleted permanently, {where}."
