@@ -22,7 +22,10 @@ _SALVAGE: Final = re.compile(r"(?i)lost\+found|lost\.dir|found\.\d{3}|fsck\d{4}\
 """Where e2fsck, Android, chkdsk and the checkers of FAT and exFAT put what they recover."""
 _USUALLY_CLOSED: Final = frozenset({"lost+found", "@eaDir"})
 _SERIES: Final = re.compile(r"[0-9a-f]{32}")
-_FOLDER: Final = re.compile(r"[0-9a-f]{32}(?:/copies|/(?:pieces|chunks|deletions)(?:/[0-9a-f]{2})?)?")
+_FOLDER: Final = re.compile(
+    r"[0-9a-f]{32}(?:/copies|/(?:pieces|chunks|deletions)(?:/[0-9a-f]{2})?|/provisional(?:/[0-9a-f]{16})?)?"
+)
+_PROVISIONAL: Final = re.compile(r"[0-9a-f]{32}/provisional/[0-9a-f]{16}/[0-9a-f]{16}")
 _SAMPLE_BYTES: Final = 256
 _SAMPLE_LEAST: Final = 64
 """A smaller file is too small for a chunk or a batch of records."""
@@ -88,7 +91,8 @@ class StraySearch:
 
 def _other_than_objects(prefix: str, folder: Path) -> list[Path]:
     def is_expected(entry: os.DirEntry[str]) -> bool:
-        is_named = is_object(f"{prefix}/{entry.name}") or LEFTOVER.fullmatch(entry.name)
+        name = f"{prefix}/{entry.name}"
+        is_named = is_object(name) or _PROVISIONAL.fullmatch(name) or LEFTOVER.fullmatch(entry.name)
         return bool(is_named) and entry.is_file(follow_symlinks=False)
 
     return sorted(Path(entry) for entry in os.scandir(folder) if not is_expected(entry))
