@@ -20,6 +20,7 @@ from node.home.data_directory import KEYS_SINCE
 from node.home.peer_names import PEER_NAME
 from node.home.replica_location import REPLICA_LOCATION
 from node.home.settings_file import LOST_SETTINGS
+from node.home.trial_restore import UNANSWERED_RESTORE
 from node.jobs.directory import JOB, JOB_ERROR
 from node.joining.sync.trusted_block import TRUSTED_BLOCK
 from node.net.contacts import CONTACTS, INVITED_CONTACTS
@@ -114,6 +115,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     VOTING_KEYS,
     *WEB_CREDENTIALS.values(),
     WRITTEN_SNAPSHOTS,
+    UNANSWERED_RESTORE,
 )
 PERMANENT_FILES: Final = (PERMANENT_LOG, PERMANENT_VOTING_KEYS, *PERMANENT_ONIONS)
 LOSS_CHECKS: Final = (

@@ -7,6 +7,7 @@ NOT_SWEPT = {
     "control": "a socket, which each daemon creates anew",
     "onion.socket": "a socket, which each daemon creates anew",
     "restoring": "it exists only until the directory is a data directory; tests/node/backup interrupts restores",
+    "backups/trial-undecided": "only an unanswered restore has it; tests/node/backup/test_trial.py damages it",
     "tor": "tor's own data directory",
     "tor-commands": "tor's own data directory",
 }
