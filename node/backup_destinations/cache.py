@@ -24,6 +24,7 @@ from blake3 import blake3
 
 from consensus.records import pack, unpack
 from node.backup_destinations.destination import Destination, cache_folder, unlisted_destination
+from node.backup_destinations.outcomes import OLD_VAULT, has_old_passphrase
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries, fetch_piece
 from node.control.schema import json_as
@@ -37,8 +38,6 @@ COPIES: Final = "*-copies-*"
 MACHINE_ID: Final = Path("/etc/machine-id")
 DAMAGED: Final = "damaged"
 """The note that lists the objects found damaged, which the next backup uploads again."""
-_OLD_VAULT: Final = "old-passphrase.json"
-"""The empty note that exists while a destination lacks the vault with the current passphrase."""
 _NEEDED_NOTES: Final = (DAMAGED, "covered", "lock")
 """Without these, the next backup overlooks damage or a vanished snapshot, or waits for this node's own lock."""
 
@@ -61,11 +60,6 @@ DESTINATION_NOTE: Final = StateFile(
 )
 
 
-def has_old_passphrase(state: Path, key: str) -> bool:
-    """Return whether a destination has missed a change of the passphrase."""
-    return os.path.exists(cache_folder(state, key) / _OLD_VAULT)
-
-
 def mark_old_passphrase(state: Path, key: str, *, is_old: bool) -> None:
     """Record whether a destination has missed a change of the passphrase. A write error is only reported."""
     if is_old == has_old_passphrase(state, key):
@@ -74,9 +68,9 @@ def mark_old_passphrase(state: Path, key: str, *, is_old: bool) -> None:
     activity = activity_for("backup-passphrase", folder.name)
     with reporting_failure(state.parent, activity, f"the note on the passphrase of {key} cannot be saved"):
         if is_old:
-            _replace(folder / _OLD_VAULT, b"[]")
+            _replace(folder / OLD_VAULT, b"[]")
         else:
-            (folder / _OLD_VAULT).unlink(missing_ok=True)
+            (folder / OLD_VAULT).unlink(missing_ok=True)
 
 
 class DestinationCache:

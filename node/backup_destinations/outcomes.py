@@ -2,6 +2,7 @@
 
 import glob
 import json
+import os
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,8 @@ from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from pipeline import durable
 
+OLD_VAULT: Final = "old-passphrase.json"
+"""The empty note that exists while a destination lacks the vault with the current passphrase."""
 SCRUB: Final = ""
 """The place of a check of the data directory itself."""
 _FAILED_CHECKS: Final = "failed-checks"
@@ -108,6 +111,11 @@ def save_check(directory: Path, key: str, warning: str | None) -> None:
             warnings[key] = warning
         directory.mkdir(mode=0o700, exist_ok=True)
         durable.replace(directory / _FAILED_CHECKS, json.dumps(warnings).encode())
+
+
+def has_old_passphrase(state: Path, key: str) -> bool:
+    """Return whether a destination has missed a change of the passphrase."""
+    return os.path.exists(cache_folder(state, key) / OLD_VAULT)
 
 
 def _file(directory: Path) -> Path:

@@ -23,11 +23,14 @@ from node.health import check_home
 from node.health.calls import DaemonStatus
 from node.health.isolation import reaches_no_member
 from node.health.status import NodeStatus
+from node.health.upkeep import HEALTH
 from node.health.upkeep_catalog import UPKEEP
 from node.home import data_directory
 from node.home.data_directory import Home
 from node.sessions.protection import KnownBackups, ProtectionTotals, without_second_copy
 from node.text.console import size, span
+from node.upkeep.hosting import is_hosted
+from node.upkeep.state import load_upkeep
 from node.volunteering.owners import owners_on_disk
 from pipeline.clock import wall_ms
 
@@ -251,11 +254,14 @@ def _on_storage(home: Home, daemon: DaemonStatus, words: Wording) -> Verdict:
 def _neglect(home: Home, daemon: DaemonStatus | None, words: Wording) -> Verdict | None:
     """Return why a problem could go unnoticed: nothing has checked lately, or nothing will after a reboot."""
     if _check_age(home) is None:
+        last = load_upkeep(home)["jobs"].get(HEALTH.name)
+        if is_hosted(home) and not (last and last["problem"]):
+            return Verdict("idle", "checking", words.gettext("Lucid will check this computer in the next minutes."))
         return Verdict(
             "problem",
             "unchecked",
             words.gettext("Lucid has not checked this computer lately."),
-            words.gettext("Keep Lucid running: it checks by itself within minutes."),
+            words.gettext("Start Lucid, and keep it running."),
         )
     if data_directory.is_supervised() or (daemon and daemon.get("supervised")) or _starts_by_itself(home):
         return None

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from consensus.ids import Millis
-from node.backup_destinations.cache import has_old_passphrase
+from node.backup_destinations.outcomes import has_old_passphrase
 from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.registry import load_receipts, unrecorded_backup_time
 from node.exits import CommandError

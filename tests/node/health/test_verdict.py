@@ -1,6 +1,7 @@
 """The verdict says "safe" or "healthy" only while that is true, and Home and `status` agree on it."""
 
 import os
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -18,8 +19,11 @@ from node.health.verdict import STALE_MS, decide_verdict
 from node.jobs.locked_keys import LOCKED_KEYS, note_locked_keys
 from node.sessions.protection import ProtectionTotals
 from node.sessions.storage.replica_disk import DISK_FAILURE
+from node.upkeep.hosting import HostLock
+from node.upkeep.schedule import UpkeepHost
 from node.web.pages.i18n import Localizer
 from node.web.pages.overview import Diagnoses, overview
+from node.web.session_pages.descriptions import Description
 from pipeline.clock import wall_ms
 from tests.node.backup.machines import Machine, disk, machine
 from tests.node.backup.reports import printed
@@ -43,7 +47,7 @@ def checked(machine: Machine, age_ms: int = 0, found: dict[str, str] | None = No
 
 def home_page(machine: Machine, language: str = "en") -> str:
     values = overview(machine.home, Diagnoses(machine.home), is_reloaded=True, words=Localizer(language))
-    titles = {session: Mock(title="a visit", has_thumbnail=False) for session in values["labels"]}
+    titles = {session: Mock(title="a visit", label="", description=Description()) for session in values["labels"]}
     return render("overview.html", **values, titles=titles)
 
 
@@ -69,6 +73,8 @@ def test_an_owner_is_safe_only_while_every_condition_holds(machine: Machine, dis
     owner.write_settings({"backup_to": str(disk), "backup_chunks": True})
     back_up()
     assert code() == "unchecked"
+    with closing(HostLock(owner, UpkeepHost.LOGIN)) as host:
+        assert (host.claim(), code()) == (True, "checking")
     checked(machine)
     assert code() == "unattended"
     assert machine.run("open", "--at-login").code == 0
