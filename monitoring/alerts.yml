@@ -111,13 +111,13 @@ groups:
           summary: "{{ $labels.node }}: background work is overdue"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: BackupLate
-        expr: max without (code) (lucid_finding{code=~"backup[.]late"}) > 0
+        expr: max without (code) (lucid_finding{code=~"backup[.]late|backup[.]disk_away"}) > 0
         for: 60m
         keep_firing_for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: there is no recent backup"
+          summary: "{{ $labels.node }}: a backup is overdue"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: RestoreUndecided
         expr: max without (code) (lucid_finding{code=~"backup[.]trial_undecided"}) > 0

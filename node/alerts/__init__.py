@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consensus.ids import Millis
 from node.alerts import overflow
@@ -47,6 +47,14 @@ class AlertState(StrEnum):
     RESOLVED = "resolved"
 
 
+class Cause(NamedTuple):
+    """The identity of a problem. Its message cannot serve as one, because that has changing numbers."""
+
+    code: str
+    subject: str = ""
+    destination: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class Alert:
     """One notification. An alert about a single event is firing and is never resolved."""
@@ -61,6 +69,8 @@ class Alert:
     """When the condition started, in Unix ms; 0 means now."""
     until: Millis = Millis(0)  # noqa: RUF009
     """When the condition ended, for a resolved alert."""
+    causes: tuple[Cause, ...] = ()
+    """What a rule's alert is about. An event has none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,12 +175,19 @@ def _folder(home: Home) -> Path:
     return home.alerts / "kept"
 
 
+def parse_cause(fields: Sequence[object]) -> Cause:
+    """Read a stored cause. Raises ValueError or TypeError."""
+    code, subject, destination = map(str, fields)
+    return Cause(code, subject, destination)
+
+
 def _parse(data: bytes) -> tuple[Alert, Millis, tuple[str, ...]]:
     record: Mapping[str, Any] = json.loads(data)
     severity = Severity(record["severity"])
     state = AlertState(record["state"])
     since, until = (Millis(int(record[name])) for name in ("since", "until"))
-    alert = Alert(str(record["alert"]), str(record["says"]), severity, state, since, until)
+    causes = tuple(map(parse_cause, record["causes"])) if "causes" in record else ()
+    alert = Alert(str(record["alert"]), str(record["says"]), severity, state, since, until, causes)
     return alert, Millis(int(record["told"])), tuple(map(str, record["taken"]))
 
 

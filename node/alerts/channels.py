@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 
 from node.alerts import Alert, AlertState, Severity
 from node.alerts.desktop import show_on_desktop
+from node.alerts.notifications import notifications_for
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.settings import AUTO, Config
 from node.net.endpoints import Endpoint
@@ -257,7 +258,7 @@ def send_test_alert(channels: Mapping[str, AlertChannel], node: str, *, on_deskt
     message = "this is a test: the node sends its alerts here"
     alert = Alert("Test", message, Severity.INFO, since=wall_ms())
     outcomes = dict[str, ChannelOutcome]()
-    if on_desktop and show_on_desktop([alert]):
+    if on_desktop and show_on_desktop(notifications_for(alert)):
         outcomes["desktop"] = {"taken": True, "says": "this desktop"}
     for name, channel in channels.items():
         try:

@@ -6,27 +6,35 @@ in are shown after the next login, unless they have been resolved.
 
 import json
 import math
+import subprocess
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from functools import partial
+from queue import SimpleQueue
+from threading import BoundedSemaphore, Thread
 from typing import Final
 
 import trio
 
-from node.alerts import Alert, AlertState, Severity, StoredAlert, alert_names, load_alerts, overflow
-from node.alerts.rules import HOUR_MS, RULES
+from node.alerts import Alert, AlertState, StoredAlert, alert_names, load_alerts, overflow
+from node.alerts.notifications import Notification, notifications_for
 from node.alerts.weekly_report import WEEKLY
 from node.control.schema import json_as
 from node.files.failures import reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home, may_notify_desktop, session_bus
-from node.text.console import format_count, span
-from node.text.ordinary_text import clean_line
-from pipeline.clock import wall_ms
+from node.text.console import format_count
+from pipeline.programs import python_command
 
 NOTIFICATIONS_MAX: Final = 3
 """How many alerts are shown together. One more notification counts the rest."""
 RETRY_S: Final = 60.0
+CLICKABLE_S: Final = 7 * 86_400.0
+"""How long a thread waits for a click on a notification that stays open."""
+LISTENERS_MAX: Final = 32
+"""How many threads may wait for clicks. Further notifications have no button."""
+_LISTENERS: Final = BoundedSemaphore(LISTENERS_MAX)
 LOGIN_NOT_RECORDED: Final = "LoginNotRecorded"
 """The recorder shows this alert itself, on the desktop that it concerns."""
 SHOWN_ALERTS: Final = StateFile(
@@ -54,7 +62,7 @@ class DesktopAlerts:
         self._retry_at = math.inf
         if not (alerts := _unseen(self._stored, set(SHOWN_ALERTS.read(overflow.current(home, file)) or ()))):
             return
-        if not show_on_desktop(_most_important(alerts)):
+        if not show_on_desktop(_most_important(alerts), partial(open_page, home)):
             self._retry_at = self._now() + RETRY_S
             return
         with reporting_failure(home.path, "alerts.shown", "cannot note which alerts were shown"):
@@ -79,45 +87,58 @@ def _unseen(history: Sequence[StoredAlert], shown: Collection[str]) -> list[Aler
     return unseen
 
 
-def _most_important(alerts: list[Alert]) -> list[Alert]:
-    if len(alerts) <= NOTIFICATIONS_MAX:
-        return alerts
-    ranked = sorted(
-        alerts, key=lambda alert: (alert.state is AlertState.RESOLVED, [*Severity].index(alert.severity), -alert.since)
-    )
-    rest = format_count(len(alerts) - NOTIFICATIONS_MAX, "more alert")
-    return [*ranked[:NOTIFICATIONS_MAX], Alert("More", f"{rest}: open Lucid, or run `lucid-node alerts`")]
+def _most_important(alerts: list[Alert]) -> list[Notification]:
+    notifications = [*dict.fromkeys(each for alert in alerts for each in notifications_for(alert))]
+    if len(notifications) <= NOTIFICATIONS_MAX:
+        return notifications
+    notifications.reverse()  # among equals, the newest comes first
+    ranked = sorted(notifications, key=lambda notification: notification.rank)
+    rest = format_count(len(notifications) - NOTIFICATIONS_MAX, "more alert")
+    return [*ranked[:NOTIFICATIONS_MAX], Notification("Lucid", f"{rest}: open Lucid for details.", page="/")]
 
 
-def show_on_desktop(alerts: Sequence[Alert]) -> bool:
-    """Show one notification for each alert, and return whether a notification server took them. Blocks."""
-    return may_notify_desktop() and trio.run(_show, alerts)
+def open_page(home: Home, page: str) -> None:
+    """Start the launcher, which signs the browser in. The notification server thus never sees a secret."""
+    command = python_command("node", "--home", home.path, "open", page)
+    nowhere = subprocess.DEVNULL
+    with reporting_failure(home.path, "alerts.open", "a notification cannot open Lucid"):
+        launcher = subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere, start_new_session=True)
+        Thread(target=launcher.wait, daemon=True).start()
 
 
-async def _show(alerts: Sequence[Alert]) -> bool:
+def show_on_desktop(notifications: Sequence[Notification], on_click: Callable[[str], None] | None = None) -> bool:
+    """Return whether a notification server took these. Blocks. A thread then passes clicked pages to `on_click`."""
+    if not may_notify_desktop():
+        return False
+    outcome = SimpleQueue[bool]()
+    may_listen = _LISTENERS.acquire(blocking=False)
+
+    def run() -> None:
+        try:
+            trio.run(_show, notifications, on_click if may_listen else None, partial(outcome.put, True))
+        finally:
+            if may_listen:
+                _LISTENERS.release()
+            outcome.put(False)
+
+    Thread(target=run, name="notifications", daemon=True).start()
+    return outcome.get()
+
+
+async def _show(
+    notifications: Sequence[Notification], on_click: Callable[[str], None] | None, on_shown: Callable[[], None]
+) -> None:
     # A waiting process without alerts does not need D-Bus in its memory.
-    from node.alerts.notification_bus import BUS_FAILURES, call_bus, connect_bus, notify_call, server_capabilities
+    from node.alerts.notification_bus import BUS_FAILURES, ClickableNotifications, connect_bus
 
     if (bus := await connect_bus(session_bus())) is None:
-        return False
+        return
     with suppress(*BUS_FAILURES):
         async with bus:
-            capabilities = await server_capabilities(bus)
-            for alert in alerts:
-                stays = alert.state is AlertState.FIRING and alert.severity is not Severity.INFO
-                is_urgent = stays and alert.severity is Severity.CRITICAL
-                await call_bus(
-                    bus, notify_call(_title(alert), _text(alert), capabilities, is_urgent=is_urgent, stays=stays)
-                )
-            return True
-    return False
-
-
-def _title(alert: Alert) -> str:
-    summary = next((rule.says for rule in RULES if rule.alert == alert.alert), "")
-    return f"Lucid: {summary}" if summary and alert.state is AlertState.FIRING else "Lucid"
-
-
-def _text(alert: Alert) -> str:
-    age = wall_ms() - (alert.until or alert.since)
-    return clean_line(alert.says) + (f" (noticed {span(age)} ago)" if alert.since and age > HOUR_MS else "")
+            shown = await ClickableNotifications.on(bus)
+            for each in notifications:
+                action = partial(on_click, each.page) if on_click and each.page else None
+                await shown.add(each.title, each.text, action, is_urgent=each.is_urgent, stays=each.stays)
+            on_shown()
+            with trio.move_on_after(CLICKABLE_S):
+                await shown.wait()

@@ -1,11 +1,11 @@
 """Calls to the desktop's notification server. Source: the Desktop Notifications Specification 1.2."""
 
 import html
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import trio
-from jeepney import DBusAddress, HeaderFields, MessageType, new_method_call
+from jeepney import DBusAddress, HeaderFields, MatchRule, MessageType, message_bus, new_method_call
 from jeepney.io.trio import open_dbus_connection
 
 from consensus.errors import LucidError
@@ -41,13 +41,13 @@ async def connect_bus(address: str = "SESSION") -> Any:
         return None
 
 
-async def call_bus(bus: Any, message: Any) -> Any:
-    """Return the reply to a call. Raises one of BUS_FAILURES."""
+async def call_bus(bus: Any, message: Any, on_other: Callable[[Any], None] = lambda _message: None) -> Any:
+    """Return the reply to a call. Messages that precede it go to `on_other`. Raises one of BUS_FAILURES."""
     serial = next(bus.outgoing_serial)
     with trio.fail_after(REPLY_S):
         await bus.send(message, serial=serial)
         while (reply := await bus.receive()).header.fields.get(HeaderFields.reply_serial) != serial:
-            pass
+            on_other(reply)
     if reply.header.message_type == MessageType.error:
         raise _BusCallError(reply.body)
     return reply
@@ -80,3 +80,45 @@ def notify_call(
         0 if is_urgent or stays else -1,
     )
     return new_method_call(SERVER, "Notify", "susssasa{sv}i", arguments)
+
+
+class ClickableNotifications:
+    """Notifications on one connection, and what a click on each does. Every method raises one of BUS_FAILURES."""
+
+    def __init__(self, bus: Any, capabilities: list[str]) -> None:
+        self._bus = bus
+        self._capabilities = capabilities
+        self._actions = dict[tuple[str, int], Callable[[], None]]()
+        """By the server's unique name and its number for the notification, so that no other program can click."""
+
+    @classmethod
+    async def on(cls, bus: Any) -> "ClickableNotifications":
+        """Subscribe to the server's signals."""
+        await call_bus(bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE).serialise()))
+        return cls(bus, await server_capabilities(bus))
+
+    async def add(
+        self, title: str, text: str, action: Callable[[], None] | None, *, is_urgent: bool, stays: bool
+    ) -> None:
+        """Show a notification. "default" is a click on the notification itself, which not every server offers."""
+        actions = ("default", "Open Lucid", "open", "Show") if action else ()
+        call = notify_call(title, text, self._capabilities, actions=actions, is_urgent=is_urgent, stays=stays)
+        reply = await call_bus(self._bus, call, self._handle)
+        if action and "actions" in self._capabilities:
+            self._actions[reply.header.fields[HeaderFields.sender], reply.body[0]] = action
+
+    async def wait(self) -> None:
+        """Carry out clicks until each notification with an action has been clicked or closed."""
+        while self._actions:
+            self._handle(await self._bus.receive())
+
+    def _handle(self, message: Any) -> None:
+        for (server, number), action in list(self._actions.items()):
+            if MatchRule(type="signal", sender=server, interface=SERVICE).matches(message) and message.body[:1] == (
+                number,
+            ):
+                member = message.header.fields[HeaderFields.member]
+                if member in {"ActionInvoked", "NotificationClosed"}:
+                    del self._actions[server, number]
+                if member == "ActionInvoked":
+                    action()

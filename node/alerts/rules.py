@@ -1,7 +1,9 @@
-"""The rules that turn lasting findings into alerts. Each alert is sent once when it fires and once when it resolves.
-Pure.
+"""The rules that turn lasting findings into alerts. Pure.
 
     finding ── lasts for the rule's duration ──→ firing ── absent for 15 minutes ──→ resolved
+
+A firing alert is sent again for each new cause, and weekly while data is at risk. Durations are calendar time: a
+finding that is present before and after the machine was off has lasted all along.
 
 `lucid-node alerts rules` writes the same rules for Prometheus; its output is monitoring/alerts.yml.
 """
@@ -11,7 +13,8 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consensus.ids import Millis
-from node.alerts import Alert, AlertState, Severity
+from node.alerts import Alert, AlertState, Cause, Severity
+from node.alerts.advice import advice_for
 
 MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
@@ -19,7 +22,9 @@ DAY_MS: Final = 24 * HOUR_MS
 GONE_MS: Final = 15 * MINUTE_MS
 """How long a problem must be absent before its alert resolves, so that a flapping condition raises only one alert."""
 BLIND_MS: Final = HOUR_MS
-"""After this long without a health check the node is assumed to have been off, and the rules' timers restart."""
+"""After this long without a health check the node is assumed to have been off."""
+REMINDER_MS: Final = 6 * DAY_MS
+"""When an alert about data at risk is repeated. With seven days, a machine in daily use could skip a week."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +41,8 @@ class AlertRule:
     """How long the finding must last without interruption."""
     is_event: bool = False
     """Whether the code that sees the event sends the alert itself. The rule then neither fires nor resolves it."""
+    has_one_cause: bool = False
+    """Whether its codes are stages of one problem, so that a change between them is no news."""
 
 
 RULES: Final = (
@@ -68,7 +75,7 @@ RULES: Final = (
     AlertRule("SettingsInvalid", Severity.WARNING, "the settings cannot be used", ("home.invalid",), 15 * MINUTE_MS),
     AlertRule("WorkFails", Severity.WARNING, "background work keeps failing", ("work.failed",), 15 * MINUTE_MS),
     AlertRule("UpkeepOverdue", Severity.WARNING, "background work is overdue", ("upkeep.overdue",)),
-    AlertRule("BackupLate", Severity.WARNING, "there is no recent backup", ("backup.late",), HOUR_MS),
+    AlertRule("BackupLate", Severity.WARNING, "a backup is overdue", ("backup.late", "backup.disk_away"), HOUR_MS),
     AlertRule(
         "RestoreUndecided",
         Severity.WARNING,
@@ -101,6 +108,7 @@ RULES: Final = (
         "the node cannot reach the Tor network",
         ("tor.down", "tor.connecting", "tor.bootstrapping", "tor.publishing", "tor.degraded"),
         30 * MINUTE_MS,
+        has_one_cause=True,
     ),
     AlertRule("NoPeers", Severity.WARNING, "the node has no peers", ("peers.none",), 30 * MINUTE_MS),
     AlertRule("ClockOff", Severity.WARNING, "the clock is wrong", ("clock.behind", "clock.off"), 15 * MINUTE_MS),
@@ -165,6 +173,18 @@ OF_DAEMON: Final = frozenset(
     }
 )
 """Alerts whose findings come only from a connected daemon. Without one they cannot be known to be resolved."""
+_USUAL_AT_START: Final = OF_DAEMON | {"NodeNotUp", "RetentionOverdue"}
+"""Alerts whose findings a healthy node can have just after it starts or wakes."""
+
+
+class HeldCause(NamedTuple):
+    """The state of one cause of an alert."""
+
+    cause: Cause
+    since: Millis
+    seen: Millis
+    told: Millis
+    """When it was last sent, or 0."""
 
 
 class HeldAlert(NamedTuple):
@@ -174,6 +194,7 @@ class HeldAlert(NamedTuple):
     seen: Millis
     says: str
     told: bool = False
+    causes: tuple[HeldCause, ...] = ()
 
 
 def evaluate_rules(
@@ -184,27 +205,27 @@ def evaluate_rules(
     *,
     has_daemon: bool = True,
     remedied: Collection[str] = (),
+    causes: Collection[Cause] = (),
 ) -> tuple[dict[str, HeldAlert], list[Alert]]:
     """Evaluate the rules; return their new state and the alerts to send.
 
     `findings` maps the code of each current finding to its message. `looked` is the time of the last evaluation, and
     `has_daemon` is whether a connected daemon was queried. The `remedied` alerts resolve as soon as their finding is
-    absent, because the operator has changed the setting that caused them.
+    absent, because the operator has changed the setting that caused them. `causes` tells apart the problems that share
+    a code.
     """
     was_blind = not 0 <= now - looked <= BLIND_MS
     after = dict[str, HeldAlert]()
     alerts = list[Alert]()
     for rule in RULES:
         before = held.get(rule.alert)
-        if before is not None and was_blind and not before.told:
-            before = None
         if message := _message_of(rule, findings):
-            since = Millis(now if before is None else min(before.since, now))
-            is_reported = before is not None and before.told
-            is_due = now - since >= rule.holds_ms
-            after[rule.alert] = HeldAlert(since, now, message, is_reported or is_due)
-            if is_due and not is_reported and not rule.is_event:
-                alerts.append(Alert(rule.alert, message, rule.severity, since=since))
+            before = (before or HeldAlert(now, now, ""))._replace(says=message)
+            after[rule.alert], due = _advance(
+                rule, before, _causes_of(rule, findings, causes), now, was_blind=was_blind
+            )
+            if due and not rule.is_event:
+                alerts.append(Alert(rule.alert, message, rule.severity, since=after[rule.alert].since, causes=due))
         elif before is not None and before.told:
             is_unknown = rule.alert in OF_DAEMON and not has_daemon
             seen = Millis(now if is_unknown else min(before.seen, now))  # the clock may have been set back
@@ -212,8 +233,50 @@ def evaluate_rules(
                 after[rule.alert] = before._replace(seen=seen)
             elif not rule.is_event:
                 over = f"resolved: {rule.says}"
-                alerts.append(Alert(rule.alert, over, rule.severity, AlertState.RESOLVED, before.since, seen))
+                ended = tuple(each.cause for each in before.causes if each.told)
+                alerts.append(Alert(rule.alert, over, rule.severity, AlertState.RESOLVED, before.since, seen, ended))
     return after, alerts
+
+
+def _advance(
+    rule: AlertRule, before: HeldAlert, present: Collection[Cause], now: Millis, *, was_blind: bool
+) -> tuple[HeldAlert, tuple[Cause, ...]]:
+    """Return the next state of a rule whose problem is present, and the causes to send."""
+    since = min(before.since, now)
+    confirmed = max(since, min(before.seen, now)) if was_blind and rule.alert in _USUAL_AT_START else now
+    is_firing = before.told or confirmed - since >= rule.holds_ms
+    tracked = _track_causes(before, present, now)
+    due = tuple(each.cause for each in tracked if is_firing and _is_due(rule, each, before, now))
+    causes = tuple(each._replace(told=now) if each.cause in due else each for each in tracked)
+    return HeldAlert(since, now, before.says, is_firing, causes), due
+
+
+def _causes_of(rule: AlertRule, findings: Collection[str], causes: Collection[Cause]) -> list[Cause]:
+    if rule.has_one_cause:
+        return [Cause(rule.codes[0])]
+    codes = [code for code in rule.codes if code in findings]
+    return [
+        cause for code in codes for cause in sorted({each for each in causes if each.code == code} or {Cause(code)})
+    ]
+
+
+def _track_causes(before: HeldAlert, present: Collection[Cause], now: Millis) -> list[HeldCause]:
+    """Return the state of the present causes, and of the reported ones that may only be flapping."""
+    known = {each.cause: each for each in before.causes}
+    # Releases up to 0.5.0 stored no causes. What they have reported is not news.
+    since, told = (before.since, before.since) if before.told and not known else (now, Millis(0))
+    current = [known.pop(cause, HeldCause(cause, since, now, told))._replace(seen=now) for cause in present]
+    recent = [each for each in known.values() if each.told and 0 < now - each.seen <= GONE_MS]
+    return [each._replace(since=min(each.since, now), told=min(each.told, now)) for each in (*current, *recent)]
+
+
+def _is_due(rule: AlertRule, held: HeldCause, before: HeldAlert, now: Millis) -> bool:
+    """Return whether to send a cause of a firing alert."""
+    if held.seen != now:
+        return False
+    if held.told:
+        return now - held.told >= REMINDER_MS and advice_for(held.cause.code).at_risk
+    return not before.told or now - held.since >= rule.holds_ms
 
 
 def _message_of(rule: AlertRule, findings: Mapping[str, str]) -> str:

@@ -6,8 +6,8 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
 from consensus.ids import Millis
-from node.alerts import overflow
-from node.alerts.rules import HeldAlert
+from node.alerts import overflow, parse_cause
+from node.alerts.rules import HeldAlert, HeldCause
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
 
@@ -30,15 +30,19 @@ class HealthState:
         return {name: condition for name, condition in self.held.items() if condition.told}
 
 
+def _parse_held(fields: Mapping[str, Any]) -> HeldAlert:
+    since, seen = Millis(int(fields["since"])), Millis(int(fields["seen"]))
+    causes = tuple(
+        HeldCause(parse_cause(cause), Millis(int(began)), Millis(int(last_seen)), Millis(int(told)))
+        for cause, began, last_seen, told in fields.get("causes", ())
+    )
+    return HeldAlert(since, seen, str(fields["says"]), fields["told"] is True, causes)
+
+
 def _parse(data: bytes) -> HealthState:
     record: Mapping[str, Any] = json.loads(data)
     findings = {str(code): str(message) for code, message in record["found"].items()}
-    held = {
-        str(name): HeldAlert(
-            Millis(int(fields["since"])), Millis(int(fields["seen"])), str(fields["says"]), fields["told"] is True
-        )
-        for name, fields in record["held"].items()
-    }
+    held = {str(name): _parse_held(fields) for name, fields in record["held"].items()}
     figures = {str(name): int(value) for name, value in record["figures"].items()}
     return HealthState(Millis(int(record["looked"])), findings, held, figures)
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from importlib.metadata import version
 from typing import Final, Literal
 
+from node.alerts.advice import released_code
 from node.alerts.rules import GONE_MS, HOUR_MS, MINUTE_MS, RULES, AlertRule
 from node.alerts.state import HealthState
 from node.health.calls import DaemonStatus, TorSummary
@@ -176,7 +177,8 @@ def format_metrics(status: DaemonStatus, last: HealthState | None = None) -> str
         lines += _series("lucid_look_timestamp_seconds", "gauge", "Time of the last health check.", {label: at})
         if made:
             lines += _series("lucid_backup_timestamp_seconds", "gauge", "Time of the newest backup.", {label: made})
-        series = {f'{{{labels},code="{code}"}}': int(code in last.found) for rule in RULES for code in rule.codes}
+        present = {*last.found, *map(released_code, last.found)}
+        series = {f'{{{labels},code="{code}"}}': int(code in present) for rule in RULES for code in rule.codes}
         lines += _series(
             "lucid_finding", "gauge", "Whether the problem with this `lucid-node doctor` code is present.", series
         )

@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 from consensus.ids import Millis, SessionId
 from consensus.replicas.placement import REPLICAS
-from node.alerts import Alert, AlertState, Severity, queue_alert
+from node.alerts import Alert, AlertState, Cause, Severity, queue_alert
 from node.alerts.anomalies import COMPARED_DAYS, PastSession, check_aborted, check_interrupted, check_length
 from node.alerts.findings import Check, Finding
 from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS, evaluate_rules
@@ -136,7 +136,8 @@ def check_once(home: Home, now: Millis) -> HealthState:
         status = status_of(home)
     scanned = wall_ms()
     scan = _next_scan(home, before, scanned)
-    findings = _problems(home, status, before, now, scan)
+    problems = _problems(home, status, before, now, scan)
+    findings = _messages(problems)
     if status is not None and status["running"]:
         with suppress(CommandError, OSError):  # the checks above report the cause, and the charts show a gap
             record_sample(home.history, now, _sample(home, status))
@@ -149,6 +150,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
         now,
         has_daemon=status is not None and status["running"],
         remedied=["TrafficLimited"] if has_new_limit else [],
+        causes=[Cause(problem.code, problem.subject, problem.destination or "") for problem in problems],
     )
     if before.looked and now - before.looked > BLIND_MS:
         off = f"the node was off, or could not run its health check, for {span(now - before.looked)}"
@@ -197,8 +199,8 @@ def _with_scan(home: Home, figures: Mapping[str, int], scan: DamageScan, started
 
 def _problems(
     home: Home, status: NodeStatus | None, before: HealthState, now: Millis, scan: DamageScan | None
-) -> dict[str, str]:
-    """Run the checks, and return the message for each code that they report."""
+) -> list[Finding]:
+    """Run the checks, and return their findings."""
     checks: dict[str, Check] = {
         "home": at_home.folder,
         "permissions": check_exposure.readonly,
@@ -216,10 +218,13 @@ def _problems(
         checks["state files"] = partial(at_home.check_files, scan=scan)
     if status is not None:
         checks |= {"holds": check_holds, "daemon": partial(_daemon, status, before.figures, now)}
+    return [finding for _, findings in doctor.run_checks(home, checks) for finding in findings]
+
+
+def _messages(findings: list[Finding]) -> dict[str, str]:
     messages: dict[str, list[str]] = {}
-    for _, findings in doctor.run_checks(home, checks):
-        for finding in findings:
-            messages.setdefault(finding.code, []).append(finding.mend)
+    for finding in findings:
+        messages.setdefault(finding.code, []).append(finding.mend)
     return {code: "; ".join(dict.fromkeys(texts)) for code, texts in messages.items()}
 
 

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import Final, TypedDict
 
 from consensus.backoff import doubled
-from node.alerts.rules import DAY_MS, HOUR_MS
+from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS
 from node.upkeep.declaration import TriggerInputs, UpkeepJob, UpkeepOutcome
 
 
@@ -67,6 +67,13 @@ def _is_due(job: UpkeepJob, state: JobState | None, trigger: str, host: UpkeepHo
     if trigger != state["trigger"] or (state["unfinished_since"] and not state["problem"]):
         interval = min(interval, job.gap_ms)
     return now - state["ended"] >= interval
+
+
+def has_missed_turn(job: UpkeepJob, states: Mapping[str, JobState], now: int) -> bool:
+    """Return whether the machine was last switched off before this frequent job could run."""
+    latest = max((state["ended"] for state in states.values()), default=0)
+    ended = states[job.name]["ended"] if job.name in states else 0
+    return latest - ended > BLIND_MS and now - latest > BLIND_MS
 
 
 def after_start(state: JobState | None, now: int) -> JobState:

@@ -35,7 +35,7 @@ from node.upkeep.declaration import (
 )
 from node.upkeep.hosting import HostLock
 from node.upkeep.job_process import run_in_child
-from node.upkeep.schedule import UpkeepHost, due_jobs, read_triggers
+from node.upkeep.schedule import UpkeepHost, due_jobs, has_missed_turn, read_triggers
 from node.upkeep.state import forget_other_jobs, load_upkeep, note_end, note_start, save_upkeep
 from node.upkeep.supervisor import SupervisedTasks, TaskSupervisor
 from node.wallet.passphrases import public_node_id
@@ -48,6 +48,8 @@ HANDOVER_S: Final = 60.0
 """How long a daemon waits for the previous host. One that is frozen lets go as soon as it continues."""
 FIRST_CHECK_S: Final = 300.0
 """The delay of the monitor's first run, in which tor connects and the other jobs catch up."""
+MISSED_CHECK_S: Final = 20.0
+"""That delay on a machine that was last switched off before it had passed."""
 
 
 @dataclass(slots=True)
@@ -156,7 +158,7 @@ class UpkeepScheduler:
             self._log.info("upkeep.started", host=self._host.value)
             self._state = load_upkeep(self._home)
             self._probed = {}
-            self._not_before |= {job: trio.current_time() + FIRST_CHECK_S for job in self._jobs if job.is_monitor}
+            self._not_before |= {job: self._first_check_at(job) for job in self._jobs if job.is_monitor}
             self._is_host = True
             try:
                 async with bare_nursery() as nursery:
@@ -170,6 +172,10 @@ class UpkeepScheduler:
                 self._is_host = False
                 self._polled.set()
             self._log.info("upkeep.handed_over")
+
+    def _first_check_at(self, monitor: UpkeepJob) -> float:
+        is_late = has_missed_turn(monitor, self._state["jobs"], self._now())
+        return trio.current_time() + (min(MISSED_CHECK_S, FIRST_CHECK_S) if is_late else FIRST_CHECK_S)
 
     async def _wait_for_turn(self, lock: HostLock) -> None:
         if self._host is UpkeepHost.DAEMON:

@@ -1,16 +1,20 @@
 """Alerts and the start at login, with dunst on a private bus."""
 
 import os
+import re
+import urllib.request
 from argparse import Namespace
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 import trio
 
-from node.alerts import Alert, queue_alert
+from node.alerts import Alert, Cause, desktop, queue_alert
+from node.alerts.advice import advice_for
 from node.commands.getting_started.open_at_login import run_at_login
 from node.commands.operation import alerts
 from node.control.client import answers, stop_daemon
@@ -20,6 +24,7 @@ from node.sharing.indicator.view import ARMING_S
 from node.text.console import Console
 from node.virtual_desktops.x_server import virtual_display
 from node.wallet.new_home import create_home
+from tests.reservations import free_port
 from tests.system import notifications
 from tests.system.autostart import autostart, exit_code, home
 from tests.system.homes import typed_here
@@ -55,8 +60,39 @@ async def test_alerts_of_a_service_are_shown_as_text_until_the_logout(
         await until_displayed(1)
         assert await trio.to_thread.run_sync(alerts.test, Namespace(), home, Console()) == 0
         await until_displayed(2)
-    assert "Lucid: there is no recent backup" in shown.read_text()
     assert "&lt;b&gt;Zoë&lt;/b&gt; is away" in shown.read_text()
+
+
+async def test_click_signs_in_to_the_page_with_the_remedy(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    create_home(home, None)
+    home.write_settings({"web_listen": f"127.0.0.1:{free_port()}"})
+    monkeypatch.setenv("BROWSER", "true")
+    queue_alert(home, Alert("BackupLate", "run `lucid-node backup`", causes=(Cause("backup.late"),)))
+    async with login(monkeypatch) as (display, shown):
+        await trio.to_thread.run_sync(desktop.DesktopAlerts(home).show_new)
+        try:
+            await click_notification(display)
+            await awaited("the launcher's page", launcher_page().exists)
+            assert await trio.to_thread.run_sync(follow_launcher_page) == "/backups"
+        finally:
+            stop_daemon(home.path, 60)
+    assert advice_for("backup.late").sentence in shown.read_text()
+    assert not re.search("lucid-node|link/", shown.read_text())
+
+
+def follow_launcher_page() -> str:
+    """Do what the browser does with the launcher's page, and return the path at which it ends up."""
+    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
+
+    def sign_in(link: str):
+        origin = {"origin": link.partition("/link/")[0]}
+        return browser.open(urllib.request.Request(link, b"", origin), timeout=60)
+
+    answer = sign_in(re.search(r'href="(.*?)"', launcher_page().read_text())[1])
+    while refresh := answer.headers["refresh"]:
+        link = refresh.partition("url=")[2]
+        answer = sign_in(link) if link else browser.open(answer.url, timeout=60)
+    return urlsplit(answer.url).path
 
 
 @pytest.mark.long

@@ -4,6 +4,7 @@ import os
 import subprocess
 from collections.abc import Mapping
 from typing import Final, TypeVar
+from urllib.parse import urlencode
 
 from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.control.declaration import DaemonCall
@@ -21,10 +22,11 @@ FOLLOW: Final = "#follow"
 
 
 class BackgroundDaemon:
-    """The daemon of a data directory, which outlives the launcher that starts it."""
+    """The daemon of a data directory, which outlives the launcher that starts it. Its links lead to `page`."""
 
-    def __init__(self, home: Home) -> None:
+    def __init__(self, home: Home, page: str = "/") -> None:
         self._home = home
+        self._query = "" if page == "/" else "?" + urlencode({"next": "/" + page.lstrip("/")})
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self, phrase: bytes | None) -> None:
@@ -74,7 +76,7 @@ class BackgroundDaemon:
         address = "" if web is None else web["address"] or ""
         if not address.startswith("http://"):
             raise no_web_ui_error(self._home)
-        return f"{address}link/{Accounts(self._home.web).create_local_link()}{FOLLOW}"
+        return f"{address}link/{Accounts(self._home.web).create_local_link()}{self._query}{FOLLOW}"
 
 
 def no_web_ui_error(home: Home) -> UsageError:

@@ -1,13 +1,16 @@
 """Which alerts the desktop shows. tests/system/test_desktop_alerts.py has a real notification server."""
 
+import time
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from node.alerts import Alert, AlertState, Severity, desktop, queue_alert
+from node.alerts import Alert, AlertState, Cause, Severity, desktop, queue_alert
+from node.alerts.advice import advice_for
 from node.alerts.delivery import ConfiguredAlertSender
 from node.alerts.desktop import RETRY_S, DesktopAlerts
+from node.alerts.notifications import Notification, notifications_for
 from node.home.data_directory import Home
 from node.home.settings_file import SettingsFollower
 from node.runtime.log import EventLog
@@ -21,7 +24,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Mock:
 
 def shown(server: Mock) -> list[str]:
     """Return the texts since the last call."""
-    texts = [alert.says for call in server.call_args_list for alert in call.args[0]]
+    texts = [each.text for call in server.call_args_list for each in call.args[0]]
     server.reset_mock()
     return texts
 
@@ -48,8 +51,8 @@ def test_login_shows_what_is_still_wrong_once(server: Mock, tmp_path: Path) -> N
 
 def test_backlog_is_counted_and_cannot_hide_a_critical_alert(server: Mock, tmp_path: Path) -> None:
     home = Home(tmp_path)
-    visits = [Alert("DeviceVisit", "visit", Severity.INFO)] * 4
-    for alert in (*visits, Alert("DiskFull", "full", Severity.CRITICAL), *visits):
+    visits = [Alert("DeviceVisit", f"visit: {number}", Severity.INFO) for number in range(8)]
+    for alert in (*visits[:4], Alert("DiskFull", "full", Severity.CRITICAL), *visits[4:]):
         queue_alert(home, alert)
     DesktopAlerts(home).show_new()
     assert [text.partition(":")[0] for text in shown(server)] == ["full", "visit", "visit", "6 more alerts"]
@@ -68,5 +71,23 @@ def test_only_a_service_guesses_the_bus(environment: dict[str, str], attempts: i
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("node.alerts.notification_bus.connect_bus", connect := AsyncMock(return_value=None))
         patch.setattr("os.environ", environment)
-        assert not desktop.show_on_desktop([Alert("Test", "text")])
+        assert not desktop.show_on_desktop([Notification("Lucid", "text")])
     assert connect.call_count == attempts
+
+
+def test_reminders_that_waited_for_a_login_are_shown_once(server: Mock, tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    for cause in (Cause("upkeep.overdue", "upkeep-overdue.backup"), *[Cause("backup.late")] * 4):
+        queue_alert(home, Alert("BackupLate", "run `lucid-node backup`", causes=(cause,)))
+    DesktopAlerts(home).show_new()
+    assert shown(server) == [advice_for("backup.late").remedy]
+
+
+def test_times_are_local() -> None:
+    alert = Alert("DeviceVisit", "9999-99-99 00:00:00 UTC came at 2026-06-30 20:15:00 UTC", since=1_000_000_000_000)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "AEST-10")
+        time.tzset()
+        (notification,) = notifications_for(alert)
+    time.tzset()
+    assert notification.text == "9999-99-99 00:00:00 UTC came at 1 July 2026, 06:15 (9 September 2001, 11:46)"

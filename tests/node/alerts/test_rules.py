@@ -1,13 +1,16 @@
-"""A problem that persists long enough alerts once, even if it flaps, and once more when it is resolved."""
+"""A lasting problem alerts once for each cause, even if it flaps, weekly while data is at risk, and when it ends."""
 
+import json
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis
-from node.alerts import Alert, AlertState, Severity
-from node.alerts.rules import BLIND_MS, GONE_MS, HOUR_MS, MINUTE_MS, OF_DAEMON, RULES, HeldAlert, evaluate_rules
+from node.alerts import Alert, AlertState, Cause, Severity
+from node.alerts.rules import BLIND_MS, DAY_MS, GONE_MS, HOUR_MS, MINUTE_MS, OF_DAEMON, RULES, HeldAlert, evaluate_rules
+from node.alerts.state import HEALTH_STATE
 
 BEGAN = 1_790_000_000_000
 LOOK = 5 * MINUTE_MS
@@ -22,9 +25,15 @@ class Node:
 
     def check(self, *codes: str, after: int = LOOK) -> list[Alert]:
         self.now += after
-        findings = {code: f"{code} it is" for code in codes}
+        causes = [Cause(*code.split()) for code in codes]
+        findings = {cause.code: f"{cause.code} it is" for cause in causes}
         self.held, alerts = evaluate_rules(
-            self.held, findings, Millis(self.looked), Millis(self.now), has_daemon="node.absent" not in codes
+            self.held,
+            findings,
+            Millis(self.looked),
+            Millis(self.now),
+            has_daemon="node.absent" not in codes,
+            causes=causes,
         )
         self.looked = self.now
         return alerts
@@ -34,7 +43,8 @@ def test_persistent_finding_fires_once_and_resolves_once() -> None:
     node = Node()
     assert [node.check("disk.low") for _ in range(6)] == [[]] * 6
     since, seen = BEGAN + LOOK, BEGAN + 11 * LOOK
-    assert node.check("disk.low") == [Alert("DiskLow", "disk.low it is", Severity.WARNING, since=Millis(since))]
+    causes = (Cause("disk.low"),)
+    assert node.check("disk.low") == [Alert("DiskLow", "disk.low it is", since=Millis(since), causes=causes)]
     assert [node.check("disk.low") for _ in range(4)] == [[]] * 4
     assert [node.check() for _ in range(3)] == [[]] * 3
     (over,) = node.check()
@@ -45,6 +55,7 @@ def test_persistent_finding_fires_once_and_resolves_once() -> None:
         AlertState.RESOLVED,
         Millis(since),
         Millis(seen),
+        causes,
     )
     assert node.check() == []
 
@@ -56,12 +67,51 @@ def test_flapping_finding_fires_once_and_brief_finding_never() -> None:
     assert [alert for turn in range(100) for alert in node.check(*["peers.none"] * (turn % 6 > 0))][1:] == []
 
 
-def test_downtime_restarts_the_hold_period_and_repeats_no_alert() -> None:
+@pytest.mark.parametrize("rule", [rule for rule in RULES if not rule.is_event], ids=lambda rule: rule.alert)
+def test_every_rule_fires_on_a_machine_that_runs_one_check_a_day(rule) -> None:
     node = Node()
-    node.check("disk.full", "disk.low")
-    assert node.check("disk.full", "disk.low", after=9 * HOUR_MS) == []
-    assert [node.check("disk.full", "disk.low") for _ in range(5)] == [[]] * 5
-    assert [one.alert for one in node.check("disk.full", "disk.low")] == ["DiskLow"]
+    assert [alert.alert for _ in range(4) for alert in node.check(rule.codes[0], after=DAY_MS)] == [rule.alert]
+
+
+def test_first_check_after_waking_does_not_report_the_network() -> None:
+    node = Node()
+    assert node.check("tor.down") + node.check("tor.connecting", after=DAY_MS) + node.check() == []
+
+
+def test_each_new_cause_is_sent_once_it_has_lasted() -> None:
+    node, first, second = Node(), "work.failed traffic", "work.failed upkeep.backup"
+    assert [alert.causes for _ in range(9) for alert in node.check(first)] == [(Cause(*first.split()),)]
+    assert node.check(first, second) + node.check(first) == []
+    assert [alert.causes for _ in range(9) for alert in node.check(first, second)] == [(Cause(*second.split()),)]
+    assert [alert for turn in range(20) for alert in node.check(first, *[second] * (turn % 2))] == []
+
+
+def test_stages_of_one_problem_are_one_cause() -> None:
+    node = Node()
+    assert (
+        len([alert for code in ("tor.down", "tor.connecting") * 2 for _ in range(9) for alert in node.check(code)]) == 1
+    )
+
+
+def test_only_data_at_risk_is_repeated() -> None:
+    node = Node()
+    days = [
+        [alert.alert for alert in node.check("sessions.unprotected", "payouts.due", after=DAY_MS)] for _ in range(15)
+    ]
+    reminder = ["SessionsUnprotected"]
+    assert {day: names for day, names in enumerate(days) if names} == {
+        0: ["PayoutsDue"],
+        1: reminder,
+        7: reminder,
+        13: reminder,
+    }
+
+
+def test_state_of_0_5_0_repeats_only_what_is_at_risk() -> None:
+    node, held = Node(), {"since": BEGAN - 80 * DAY_MS, "seen": BEGAN, "says": "", "told": True}
+    stored = {"looked": BEGAN, "found": {}, "figures": {}, "held": {"BackupLate": held, "PayoutsDue": held}}
+    node.held = HEALTH_STATE.parse(json.dumps(stored).encode()).held
+    assert [alert.alert for _ in range(3) for alert in node.check("backup.late", "payouts.due")] == ["BackupLate"]
 
 
 def test_daemon_alerts_do_not_resolve_while_the_daemon_is_down() -> None:
@@ -86,7 +136,7 @@ CODES = sorted({code for rule in RULES for code in rule.codes if not rule.is_eve
 
 
 @given(st.lists(st.tuples(st.sets(st.sampled_from(CODES)), st.integers(-HOUR_MS, 3 * BLIND_MS)), max_size=60))
-def test_firing_and_resolved_alternate_for_any_findings_and_clock(
+def test_only_a_firing_alert_resolves_for_any_findings_and_clock(
     looks: list[tuple[set[str], int]],
 ) -> None:
     node, told = Node(), dict[str, list[Alert]]()
@@ -96,7 +146,7 @@ def test_firing_and_resolved_alternate_for_any_findings_and_clock(
             assert alert.since <= node.now
     for alerts in told.values():
         assert alerts[0].state is AlertState.FIRING
-        assert all(one.state is not other.state for one, other in pairwise(alerts))
+        assert all(AlertState.FIRING in (one.state, other.state) for one, other in pairwise(alerts))
     firing = {name for name, alerts in told.items() if alerts[-1].state is AlertState.FIRING}
     assert firing == {name for name, one in node.held.items() if one.told}
     for _ in range(3 + GONE_MS // LOOK):

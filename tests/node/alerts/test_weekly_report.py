@@ -45,7 +45,7 @@ You recorded 5 sessions, 6 hours in total, 1.2 GB. Protection: 4 replicated, 1 b
 Your node stores 24.0 GB of other members' recordings, out of the 50.0 GB that you offer.
 It published 12 blocks and earned 1,038 LUCID.
 It was offline for 3 hours.
-Alerts: there is no recent backup (resolved); the disk is nearly full.
+Alerts: a backup is overdue (resolved); the disk is nearly full.
 
 What to do next:
 - only 0.9 GB are free: free 1 GB or more."""
