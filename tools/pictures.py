@@ -3,7 +3,6 @@
 import re
 import sys
 import tempfile
-import time
 from contextlib import closing
 from io import BytesIO
 from pathlib import Path
@@ -15,7 +14,6 @@ from node.control.client import stop_daemon
 from node.home.data_directory import Home
 from node.virtual_desktops.x_server import virtual_display
 from node.wallet.new_home import unlock_home
-from node.wallet.sign_in_factors import STEP_S, code_at
 from pipeline.child import child
 from pipeline.sources.x11.display import open_display
 from tests.browser import Browser, browser, downloaded
@@ -66,10 +64,7 @@ async def set_up(tab: Browser, home: Home, folder: Path) -> list[str]:
     await trio.to_thread.run_sync(label_visits, home, sessions, str(folder / "phrase"))
     await tab.press(label="Back up later, on the Keys page")
     await tab.says("Create your account")
-    code = code_at(await tab.run("return document.getElementById('totp').textContent"), int(time.time()) // STEP_S)
-    await tab.send("/setup/account", name="alex", passphrase=PHRASE, again=PHRASE, code=code)
-    await tab.says("Save your recovery codes")
-    await tab.press("main button")
+    await tab.press(label="Continue without an account")
     return sessions
 
 
@@ -77,7 +72,7 @@ async def look_around(tab: Browser, session: str, saved: Path) -> None:
     await take(tab, "home", "no second copy yet", 860)
     origin = await tab.run("return location.origin")
     await tab.show(f"{origin}/backups")
-    await take(tab, "backups", "Choose a destination", 820)
+    await take(tab, "backups", "Choose a disk", 820)
     await tab.show(f"{origin}/sessions")
     await take(tab, "library", "Server upgrade", 810)
     await tab.show(f"{origin}/play/{session}?t=1000")

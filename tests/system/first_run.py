@@ -91,8 +91,8 @@ def new_computer(folder: Path, name: str, torrc: str) -> Home:
     return home
 
 
-async def set_up(tab: Browser, home: Home) -> str:
-    """Create the keys and the account, and return its secret. Meanwhile a week of sessions appears."""
+async def set_up(tab: Browser, home: Home, *, with_account: bool = True) -> str:
+    """Create the keys and the account, and return its secret, if any. Meanwhile a week of sessions appears."""
     await sees(tab, "Welcome to Lucid")
     await tab.send("/setup/create", passphrase=PHRASE, again="mistyped phrase")
     await sees(tab, "The two passphrases differ.")
@@ -103,10 +103,12 @@ async def set_up(tab: Browser, home: Home) -> str:
     await store_visits(home, unlock_home(home, PHRASE), [now - HOUR_MS * hours for hours in (3, 5, 26, 50, 24 * 7)])
     await tab.press(label="Back up later, on the Keys page")
     await sees(tab, "Create your account")
-    secret = await tab.run("return document.getElementById('totp').textContent")
-    code = code_at(secret, int(time.time()) // STEP_S)
-    await tab.send("/setup/account", name="ann", passphrase=PHRASE, again=PHRASE, code=code)
-    await sees(tab, "Save your recovery codes")
+    secret = ""
+    if with_account:
+        secret = await tab.run("return document.getElementById('totp').textContent")
+        code = code_at(secret, int(time.time()) // STEP_S)
+        await tab.send("/setup/account", name="ann", passphrase=PHRASE, again=PHRASE, code=code)
+        await sees(tab, "Save your recovery codes")
     await tab.press("main button")
     await sees(tab, "5 recordings have no second copy yet")
     return secret

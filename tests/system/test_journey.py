@@ -11,6 +11,7 @@ from PIL import ImageColor
 from node.control.client import answers, stop_daemon
 from node.home.data_directory import Home
 from node.virtual_desktops.x_server import virtual_display
+from node.web.accounts import Accounts
 from tests.browser import Browser, browser, downloaded
 from tests.node.tor.road import no_network
 from tests.node.web.clients import new_code
@@ -102,19 +103,19 @@ async def hold_two(tab: Browser) -> None:
     await awaited("holds", lambda: tab.run("return document.querySelectorAll('.session .badge').length === 2"))
 
 
-async def back_up(tab: Browser, home: Home, secret: str, disk: Path) -> None:
+async def back_up(tab: Browser, home: Home, disk: Path) -> None:
     await tab.press("header a", label="Home")
     await tab.press(label="Set up backups")
-    await sees(tab, "Choose a destination")
+    await sees(tab, "Choose a disk")
     await tab.show(await tab.run(f"return `${{location.href}}?folder={disk}`"))
     await tab.press(label="My Passport")
     await awaited("folder", lambda: tab.run("return document.querySelector('[name=to]')?.value.endsWith('Passport')"))
-    await tab.send("/settings/backups", code="000000")
-    await sees(tab, "This code is wrong")
-    await tab.send("/settings/backups", code=new_code(home, secret))
-    await sees(tab, "Your recordings are safe")
+    await tab.send("/settings/backups", vault="misremembered")
+    await sees(tab, "This passphrase is wrong.")
+    await tab.send("/settings/backups", vault=PHRASE)
+    await sees(tab, "safe on two disks")
     await tab.press(".side a", label="Log")
-    await sees(tab, "ann started sharing in Help with the printer")
+    await sees(tab, "started sharing in Help with the printer")
     await tab.press(".side a", label="General")
     await sees(tab, "Keeping recordings")
     await tab.press("a[href='/quit']")
@@ -133,7 +134,7 @@ async def restore(tab: Browser, backup: Path) -> None:
     await sees(tab, "6 sessions are back")
     await tab.press("[name=replaces][value=yes]")
     await tab.press(label="Open Lucid")
-    await sees(tab, "Your recordings are safe")
+    await sees(tab, "safe on two disks")
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
@@ -142,14 +143,15 @@ async def test_share_find_send_and_restore(kind: str, folder: Path, other_disk: 
     try:
         async with virtual_display(640, 360) as display, browser(kind, folder / "saved") as tab:
             async with launched(old, tab, folder, display):
-                secret = await set_up(tab, old)
+                await set_up(tab, old, with_account=False)
             await share(tab)
             await open_by_picture(tab)
             await send_to_lawyer(tab, folder / "saved")
             await hold_two(tab)
-            await back_up(tab, old, secret, other_disk)
+            await back_up(tab, old, other_disk)
             async with launched(new, tab, folder, display):
                 await restore(tab, other_disk / "My Passport")
+            assert len([*folder.glob("config/autostart/*")]) == 2, "each computer starts Lucid at login"
             await open_by_picture(tab)
             await sees(tab, "call at 2:36 PM")
 
@@ -158,6 +160,7 @@ async def test_share_find_send_and_restore(kind: str, folder: Path, other_disk: 
             await tab.show(folder / "mail.html")
             await tab.press(label="Look")
             if kind == "firefox":  # it withholds the cookie without saying that the link is from elsewhere
+                secret = Accounts(new.web).add("ann", "operator", PHRASE.encode())
                 await tab.send("/login", name="ann", passphrase=PHRASE, code=new_code(new, secret))
             await awaited("moment", lambda: tab.run("return document.querySelector('video')?.currentTime === 20"))
     finally:

@@ -48,7 +48,7 @@ async def test_older_disk_first(tmp_path: Path) -> None:
                 await tab.press(label="Open Lucid")
                 await tab.says("This is a trial restore.")
             assert is_declared_trial(new.backups)
-            await tab.press(label="End the trial")
+            await tab.press(label="Finish the restore")
             await tab.says("Add sessions from a backup")
             await tab.send("/backups/restore", to=str(newer), passphrase="misremembered")
             await tab.says("This passphrase is wrong.")
@@ -59,7 +59,7 @@ async def test_older_disk_first(tmp_path: Path) -> None:
             await tab.says("3 sessions, backed up on")
             await tab.says(os.uname().nodename)
             await tab.press(label="Yes, the old one is lost or no longer in use")
-            await tab.says("Restore or add sessions")
+            await tab.says("Details and other options")
         assert not is_trial(new.backups)
         await run(new.path.name, "verify", "last")
     finally:

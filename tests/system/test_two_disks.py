@@ -39,12 +39,12 @@ async def add_disk(tab: Browser, mount: Path, name: str, code: str) -> None:
     if await tab.run("return !!document.querySelector('[name=place]')"):
         await tab.press(label="Another folder")
     await tab.send("/settings/backups", to=str(mount / "Lucid backup"), name=name, code=code)
-    await sees(tab, "Run a full test")
+    await sees(tab, "Test the backup")
 
     async def is_checked() -> bool:
         await tab.reload()
         text = await tab.text()
-        return name in text and "none yet" not in text and "is running" not in text
+        return name in text and text.count("Last test") == text.count("Last backup\n") and "is running" not in text
 
     await awaited("daily check", is_checked)
 
@@ -61,6 +61,7 @@ async def test_two_disks_at_one_mount_point(folder: Path, other_disk: Path, no_n
             await tab.press(label="Set up backups")
             await sees(tab, "Start Lucid at login")
             await add_disk(tab, mount, "Blue", new_code(home, secret))
+            await tab.press("#details summary")
             await sees(tab, "Lucid starts when you log in")
             mount.rename(other_disk / "blue")
             mount.mkdir()
@@ -73,10 +74,12 @@ async def test_two_disks_at_one_mount_point(folder: Path, other_disk: Path, no_n
             chunk = max(mount.glob("*/*/chunks/**/*"), key=lambda file: file.stat().st_size)
             intact = chunk.read_bytes()
             flip_a_bit(chunk)
+            await tab.press("#details summary")
             await tab.press(label="Run a full test")
             await awaited("repair", lambda: chunk.exists() and chunk.read_bytes() == intact)
             await tab.says("Damage was found and repaired")
-            await tab.says("Run a full test")
+            await tab.says("Test the backup")
+            await tab.press(".destination:has(.state.good) summary", label="Details")
             await sees(tab, "100 % read back in the last 30 days")
 
             await tab.press(".side a", label="Keys")
@@ -96,6 +99,7 @@ async def test_two_disks_at_one_mount_point(folder: Path, other_disk: Path, no_n
             await typed(home.path, *unlocked, "delete", "last", "--yes")
             await holds(home, Blue=(4, 1), Red=(4, 0))
             await tab.show(f"{origin}/backups")
+            await tab.press(".destination summary", label="Details")
             await sees(tab, "It may still hold 1 deleted session")
             await typed(home.path, *unlocked, "keys", "export", "--out", str(folder / "FILE"))
             stop_daemon(home.path, PATIENCE_S)
@@ -107,7 +111,7 @@ async def test_two_disks_at_one_mount_point(folder: Path, other_disk: Path, no_n
                 await trio.run_process(["sh", "-c", await tab.run("return forgotten.querySelector('code').innerText")])
                 await typed(home.path, *unlocked, "keys", "import", str(folder / "FILE"))
                 await tab.send("/setup/unlock", passphrase=NEW_PHRASE)
-                await sees(tab, "Your recordings are safe")
+                await sees(tab, "safe on two disks")
 
         mount.rename(other_disk / "red")
         (other_disk / "blue").rename(mount)

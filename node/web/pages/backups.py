@@ -11,14 +11,17 @@ from node.backup.calls import BACKUPS, BackupsArguments, BackupsResult
 from node.backup.checks.results import COVERAGE_DAYS, CheckSummary, check_summary
 from node.backup.last_run import incomplete_warning, load_overdue_warning, load_shown_status
 from node.backup.options import effective_config
+from node.backup.restores.findings import count_missing_sessions
 from node.backup_destinations.cache import read_cached_snapshots
 from node.backup_destinations.manage import DestinationStatus, list_destinations
 from node.backup_destinations.outcomes import SCRUB, load_failed_checks
 from node.backup_destinations.registry import backup_targets
 from node.backup_destinations.repository import HomeCopy
+from node.backup_destinations.unplugging import is_ready_to_unplug
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import protection_status
+from node.health.verdict import backups_verdict
 from node.home.data_directory import Home
 from node.jobs.start_at_login import login_start
 from node.sessions.deletions.queries import read_deleted
@@ -31,7 +34,7 @@ from node.web.errors import forms_on
 from node.web.folders import backup_places, browse
 from node.web.forms.state import refused_form
 from node.web.owner_check import confirms_with_passphrase
-from node.web.rendering import page, see_other
+from node.web.rendering import localizer_of, page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.sections import group_forms
 from pipeline.clock import wall_ms
@@ -44,6 +47,9 @@ class _DestinationView(NamedTuple):
     status: DestinationStatus
     check: CheckSummary
     snapshots: list[HomeCopy]
+    missing_sessions: int
+    """The number of its sessions that the library lacks."""
+    may_unplug: bool
 
 
 class _BackupsView(TypedDict):
@@ -87,7 +93,11 @@ def backups(home: Home) -> _BackupsView:
 def _view_of(home: Home, status: DestinationStatus) -> _DestinationView:
     key = status.destination.key
     return _DestinationView(
-        status, check_summary(home.backups, key, wall_ms()), read_cached_snapshots(home.backups, key)
+        status,
+        check_summary(home.backups, key, wall_ms()),
+        read_cached_snapshots(home.backups, key),
+        count_missing_sessions(home.backups, key),
+        may_unplug=bool(status.is_connected) and is_ready_to_unplug(home, status.destination),
     )
 
 
@@ -115,9 +125,9 @@ async def show_backups(
     may_change = bool(who.csrf) and Scope.OPERATE in who.scopes and (not doing or refused_form(request))
     forms = await ask.run_in_thread(_form_values, folder) if may_change else {}
     forms["may_confirm"] = may_change and (bool(who.name) or confirms_with_passphrase(request, who))
-    answer = page(
-        request, "backups.html", {**values, **forms}, may_change=may_change, saved=saved, coverage_days=COVERAGE_DAYS
-    )
+    verdict = await ask.run_in_thread(backups_verdict, values["protection"], values["warnings"], localizer_of(request))
+    shown = {**values, **forms, "verdict": verdict, "coverage_days": COVERAGE_DAYS}
+    answer = page(request, "backups.html", shown, may_change=may_change, saved=saved)
     if doing and not may_change:
         answer.headers["refresh"] = str(RELOAD_S)
     return answer

@@ -11,7 +11,7 @@ from node.backup.restores.add_sessions import AddedSessions, add_sessions
 from node.backup.restores.trial import replace_original, withheld_deletions
 from node.backup_destinations.registry import read_access, remember_destination
 from node.home.data_directory import Home
-from node.home.trial_restore import is_trial
+from node.home.trial_restore import is_unconfirmed
 from node.sessions.local import LocalSessions
 from node.wallet.passphrases import open_typed, vault_bytes
 from node.wallet.vault import Secrets
@@ -54,7 +54,10 @@ class AdditionAttempt(BackupTask):
 
 
 def _values(home: Home, folder: str | None) -> dict[str, object]:
-    trial = {"is_trial": is_trial(home.backups), "withheld": len(withheld_deletions(LocalSessions.of(home)))}
+    trial = {
+        "is_unconfirmed": is_unconfirmed(home.backups),
+        "withheld": len(withheld_deletions(LocalSessions.of(home))),
+    }
     return {**restore_picker(folder), **trial}
 
 

@@ -83,5 +83,5 @@ def test_overdue_backup_is_mentioned(
     assert "never backed up: run `lucid-node backup`" in warnings(*words)
     monkeypatch.setenv("DISPLAY", "desktop")
     assert main(["--home", str(home.path), "--passphrase-file", "phrase", "backup", "add", "disk"]) == 0
-    assert "run `lucid-node open --at-login`" in capsys.readouterr().out
+    assert "run `lucid-node open --at-login --home " in capsys.readouterr().out
     assert "lucid-node backup" not in warnings(*words)

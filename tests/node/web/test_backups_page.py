@@ -11,6 +11,7 @@ import pytest
 from trio.to_thread import run_sync
 
 from consensus.ids import Millis
+from node.alerts.advice import advice_for
 from node.backup.passphrase import replace_passphrase
 from node.backup_destinations.cache import mark_old_passphrase
 from node.backup_destinations.outcomes import BackupAccount, save_backup_status
@@ -18,6 +19,7 @@ from node.backup_destinations.settings import connected_destinations
 from node.control.client import NoDaemonError
 from node.jobs.start_at_login import login_start
 from node.sessions.keys.key_api import PassphraseApi
+from node.web.folders import OfferedFolder
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.node.backup.machines import Machine, disk, flip_a_bit, machine
 from tests.node.web.backups_page import ann, page_of, recorded
@@ -54,16 +56,18 @@ async def test_disks_at_one_path_are_listed_tested_and_retired(ann: Operator, ma
     await add_two_disks(ann, machine, disk)
     await run_sync(machine.run, "backup", "check", "--all")
     blue, red = await cards(ann)
-    assert re.match("<Blue> Not connected .* Sessions 1 .* test none yet Coverage 0 %.* 1 saved backup", blue)
-    assert re.match("Red Connected .* passed Coverage 100 % read back in the last 30 days", red)
-    assert "Your recordings are safe" in await page_of(ann)
+    assert re.match("<Blue> Not connected Last backup .* Details .* Sessions 1 1 saved backup", blue)
+    assert re.match("Red Connected .* passed .*Details .* Coverage 100 % read back in the last 30 days", red)
+    assert ["unplug this disk" in card for card in (blue, red)] == [False, True]
+    failed = advice_for("backup.check_failed").sentence
+    assert failed not in await page_of(ann)
 
     for file in (*disk.glob("*/chunks/**/*"), *ann.home.chunks.rglob("*")):
         if file.is_file() and file.stat().st_size > 20_000:
             flip_a_bit(file)
     await run_sync(machine.run, "backup", "check", "--all")
-    assert re.search("restore test .* : failed", (await cards(ann))[1])
-    assert "Your backups need attention" in await page_of(ann)
+    assert re.search("Last test .* : failed", (await cards(ann))[1])
+    assert failed in await page_of(ann)
 
     assert (await ann.post("/settings/backups/retire", {"name": "Red", "code": ""}))[0] == 403
     await ann.post("/settings/backups/retire", {"name": "Red"})
@@ -72,6 +76,36 @@ async def test_disks_at_one_path_are_listed_tested_and_retired(ann: Operator, ma
     await ann.post("/settings/backups/retire", {"name": "Office", "destroyed": "1"})
     assert len(await cards(ann)) == 1
     assert re.search("(?s)no second copy.*Automatic backups are off", await page_of(ann))
+
+
+@pytest.fixture
+def newer_disk(recorded: Machine, disk: Path) -> Path:
+    """A disk with one recording more than the library, as after a restore from an older one."""
+    assert recorded.run("backup", "add", disk).code == 0
+    later = recorded.clone("later")
+    later.record()
+    assert later.backup().code == 0
+    recorded.backup()
+    return disk
+
+
+async def test_newer_disk_offers_its_recordings(newer_disk: Path, ann: Operator, disk: Path) -> None:
+    (card,) = await cards(ann)
+    assert ("has 1 recording that your library lacks" in card, "unplug" in card) == (True, False)
+    (link,) = re.findall('href="([^"]*)">Add to the library', await page_of(ann))
+    assert f'name="to" value="{disk}"' in (await ann.client.get(link)).text
+    await ann.post("/backups/restore", {"kind": "directory", "to": str(disk), "do": "add"})
+    await run_sync(ann.client.app.state.addition.thread.join)
+    assert "lacks" not in (await cards(ann))[0]
+
+
+async def test_unusable_disk_gets_a_remedy_and_cannot_be_chosen(ann: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
+    owned = OfferedFolder(Path("/media/New"), Path("/media/New/Lucid backup"), 1, command="sudo install -d")
+    locked = OfferedFolder(Path("/media/Old"), Path("/media/Old/Lucid backup"), 1, is_read_only=True)
+    monkeypatch.setattr("node.web.pages.backups.backup_places", lambda _home: [owned, locked])
+    page = await page_of(ann)
+    assert re.search("(?s)New belongs to the administrator.*<code>sudo install -d</code>.*Old is read-only", page)
+    assert not re.search('name="place"|No other disk is connected', page)
 
 
 async def test_a_new_passphrase_opens_the_connected_disk_at_once(ann: Operator, machine: Machine, disk: Path) -> None:
@@ -138,4 +172,4 @@ async def test_pages_name_an_old_passphrase_and_failed_work(
         monkeypatch.setattr(f"{module}.ask", Mock(side_effect=NoDaemonError("stopped")))
     monkeypatch.setattr("node.web.pages.overview.check_daemon", lambda _home: iter(()))
     page = (await ann.client.get("/")).text
-    assert 'has free space. <a href="/backups">' in page, page.partition("<main")[2]
+    assert re.search('(?s)has free space.*href="/backups">Open Backups', page), page.partition("<main")[2]

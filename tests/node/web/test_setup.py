@@ -17,6 +17,7 @@ from node.cli import main
 from node.exits import UnavailableError
 from node.home.data_directory import Home
 from node.home.trial_restore import is_trial
+from node.jobs.start_at_login import login_start
 from node.sessions.keys.key_export import import_export
 from node.sessions.keys.key_restore_test import load_key_test
 from node.wallet.new_home import create_home
@@ -167,6 +168,9 @@ async def test_backup_is_found_and_restored(before: str, home: Home, tmp_path: P
         typed_here, lost.path, "backup", "--to", str(backup), "--passphrase-file", str(phrase)
     )
     monkeypatch.setattr("node.home.disks.mounted_disks", lambda: [disk])
+    monkeypatch.setenv("DISPLAY", ":7")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
     if before == "settings":
         home.path.mkdir()
         home.settings.write_text("[record]\nfps = 7\n")
@@ -197,7 +201,10 @@ async def test_backup_is_found_and_restored(before: str, home: Home, tmp_path: P
             assert "There is no backup in this place" in (await _restore(person, to=str(disk))).text
         assert "2 sessions are back" in (await _restore(person, place=str(backup))).text
         assert daemon.started == []
-        await person.post("/setup/restore/finish")
+        assert 'name="at_login" value="1" checked' in (await person.get("/setup")).text
+        answers = {"nothing": {"at_login": "1"}, "settings": {"at_login": "1", "replaces": "no"}}
+        await person.post("/setup/restore/finish", data=answers.get(before))
+    assert bool(login_start(home).command) == (before == "nothing")
     assert daemon.started == [PHRASE.encode()]
     assert (home.config().backup_to, home.config().web_listen) == (str(backup), "127.0.0.1:8080")
     assert (await typed(home.path, "verify", "last"))["valid"]

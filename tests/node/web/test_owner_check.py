@@ -1,0 +1,87 @@
+"""What a login without an account may do with the vault's passphrase, and what the launcher may not do without it."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.home.data_directory import Home
+from node.wallet.new_home import create_home
+from node.wallet.sign_in_factors import new_totp_secret
+from node.wallet.vault import Secrets, seal_vault
+from node.web.auth import RequestRateLimiter
+from tests.node.web.clients import PHRASE, Operator, new_code, served, signed_in
+
+pytestmark = pytest.mark.component
+
+
+@pytest.fixture
+async def owner(tmp_path: Path) -> AsyncIterator[Operator]:
+    """A browser that the launcher has signed in, on a node without accounts."""
+    create_home(home := Home(tmp_path / "home"), PHRASE.encode())
+    async with served(home.path) as (client, accounts, node):
+        client.app.state.attempts = RequestRateLimiter(1_000, 1_000)
+        await client.post(f"/link/{accounts.create_local_link()}")
+        yield Operator(home, client, accounts, node, new_totp_secret())
+
+
+def disk_form(owner: Operator, vault: str) -> dict[str, str]:
+    return {"kind": "directory", "to": str(owner.home.path.with_name("disk")), "name": "Blue", "vault": vault}
+
+
+def account_form(owner: Operator) -> dict[str, str]:
+    authenticator = {"secret": owner.secret, "new_code": new_code(owner.home, owner.secret)}
+    return {"name": "ann", "passphrase": "for the account", "again": "for the account"} | authenticator
+
+
+async def test_disk_is_added_and_retired_with_the_passphrase(owner: Operator) -> None:
+    page = (await owner.client.get("/backups")).text
+    assert ('name="vault"' in page, 'name="code"' in page) == (True, False)
+    status, page = await owner.post("/settings/backups", disk_form(owner, "misremembered"))
+    assert (status, 'id="refusal-vault"' in page, "misremembered" in page) == (403, True, False)
+    assert not owner.home.path.with_name("disk").exists()
+    assert (await owner.post("/settings/backups", disk_form(owner, PHRASE)))[0] == 303
+    assert (Path(owner.home.config().backup_to).name, owner.node.asked) == ("disk", [{"do": "backup"}])
+    assert (await owner.post("/settings/backups/retire", {"name": "Blue"}))[0] == 403
+    assert (await owner.post("/settings/backups/retire", {"name": "Blue", "vault": PHRASE}))[0] == 303
+    assert owner.home.config().backup_to == ""
+    assert not any(PHRASE.encode() in file.read_bytes() for file in owner.home.path.rglob("*") if file.is_file())
+
+
+async def test_passphrase_stands_in_for_a_code_nowhere_else(owner: Operator) -> None:
+    async def status_of_adding() -> int:
+        return (await owner.post("/settings/backups", disk_form(owner, PHRASE) | {"code": ""}))[0]
+
+    state = owner.client.app.state
+    assert (await owner.post("/settings/tokens", {"name": "all", "scope operate": "1", "vault": PHRASE}))[0] == 403
+    state.has_onion = True
+    assert await status_of_adding() == 403
+    assert 'action="/settings/backups"' not in (await owner.client.get("/backups")).text
+    state.has_onion = False
+
+    unlimited, state.attempts = state.attempts, RequestRateLimiter(1, 1, now=lambda: 0)
+    assert (await owner.post("/settings/backups", disk_form(owner, "misremembered")))[0] == 403
+    assert await status_of_adding() == 429
+    state.attempts = unlimited
+
+    vault = owner.home.vault.read_bytes()
+    for unusable in (seal_vault(Secrets.generate(), None), b"damaged"):
+        owner.home.vault.write_bytes(unusable)
+        assert await status_of_adding() == 403
+    owner.home.vault.write_bytes(vault)
+
+    owner.accounts.add("ann", "operator", PHRASE.encode(), owner.secret)
+    assert await owner.sign_in(new_code(owner.home, owner.secret)) == 303
+    assert await status_of_adding() == 403
+    assert owner.home.config().backup_to == ""
+
+
+async def test_launcher_needs_the_passphrase_to_join_or_create_the_first_account(owner: Operator) -> None:
+    for address, form in (("/join", {"gb": "1", "network": "{}"}), ("/settings/accounts", account_form(owner))):
+        status, page = await owner.post(address, form)
+        assert (status, 'id="refusal-vault"' in page) == (403, True), address
+    assert owner.accounts.all() == []
+    assert (await owner.post("/settings/accounts", account_form(owner) | {"vault": PHRASE}))[0] == 200
+    owner.accounts.remove("ann")
+    await signed_in(owner.client, owner.accounts)  # a link from `web link`
+    assert (await owner.post("/settings/accounts", account_form(owner)))[0] == 200
