@@ -119,6 +119,24 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: a backup is overdue"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: BackupHasMore
+        expr: max without (code) (lucid_finding{code=~"backup[.]more_sessions"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: a backup has sessions that this node lacks"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: BackupReplaced
+        expr: max without (code) (lucid_finding{code=~"backup[.]replaced"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: a restored copy has acted as this node's replacement"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: RestoreUndecided
         expr: max without (code) (lucid_finding{code=~"backup[.]trial_undecided"}) > 0
         for: 60m

@@ -70,7 +70,7 @@ class Alert:
     until: Millis = Millis(0)  # noqa: RUF009
     """When the condition ended, for a resolved alert."""
     causes: tuple[Cause, ...] = ()
-    """What a rule's alert is about. An event has none."""
+    """The findings that it reports. Most events have none."""
 
 
 @dataclass(frozen=True, slots=True)

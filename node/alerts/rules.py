@@ -77,6 +77,16 @@ RULES: Final = (
     AlertRule("UpkeepOverdue", Severity.WARNING, "background work is overdue", ("upkeep.overdue",)),
     AlertRule("BackupLate", Severity.WARNING, "a backup is overdue", ("backup.late", "backup.disk_away"), HOUR_MS),
     AlertRule(
+        "BackupHasMore", Severity.WARNING, "a backup has sessions that this node lacks", ("backup.more_sessions",)
+    ),
+    AlertRule(
+        "BackupReplaced",
+        Severity.WARNING,
+        "a restored copy has acted as this node's replacement",
+        ("backup.replaced",),
+        is_event=True,
+    ),
+    AlertRule(
         "RestoreUndecided",
         Severity.WARNING,
         "say whether this restore replaces the original",

@@ -258,6 +258,8 @@ class UpkeepScheduler:
                     self._log.warning("upkeep.failed", job=job.name, reason=outcome.problem)
                 if job.probe:
                     self._disks_changed[job.probe].set()
+                if job.probe and not outcome.problem:  # a backup counts as safe only after a health check
+                    self._not_before = {other: at for other, at in self._not_before.items() if not other.is_monitor}
         finally:
             del self.running[job]
             run.ended.set()
