@@ -50,7 +50,7 @@ _INSTALL_PACKAGES: Final = "Install the packages that the details name."
 _RUN_COMMAND: Final = "Run the command that the details give."
 _REPAIR_FILE: Final = "Follow the details, which name the file and how to repair it."
 _REMOVE_CAUSE: Final = "Remove the cause that the details name. Lucid tries again automatically."
-_CHECK_BACKUP_DISK: Final = "Check that the backup disk is connected and has free space."
+_CHECK_BACKUP_DISK: Final = "Reconnect the backup disk, and check that it has free space. The details name the cause."
 _RECOVER: Final = "Run `lucid-node recover`."
 _INSTALL_TOR: Final = "Run `lucid-node install-tor`."
 _WAIT: Final = "Wait a minute."
@@ -495,7 +495,7 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
     },
     "Daemon and service": {
         "daemon.absent": Advice(
-            "Lucid is not running.", "Start it from the applications menu, with `lucid-node run`, or as a service."
+            "Lucid is not running.", "Start it from the applications menu, or with the command that the details give."
         ),
         "node.absent": Advice("Lucid is not taking part in its network.", _START),
         "daemon.starting": Advice("Lucid is still starting.", _WAIT),
