@@ -172,6 +172,7 @@ PRINTING: Final = (
     "netsim/results/live.py",
 )
 SUPERVISING: Final = (
+    "node/home/hanging.py",  # its thread hands every failure to the caller
     "node/chain/jsonrpc/server.py",
     "node/runtime/entrypoint.py",
     "node/control/server.py",

@@ -18,7 +18,7 @@ from jeepney import DBusErrorResponse, HeaderFields, Message
 from jeepney.bus import get_bus
 from jeepney.io.blocking import DBusConnection, prep_socket
 
-from node.exits import UnavailableError
+from node.exits import ErrorId, UnavailableError
 from node.home.data_directory import session_bus
 
 TIMEOUT_S: Final = 5.0
@@ -52,11 +52,13 @@ def _connection() -> Iterator[DBusConnection]:
     except secretstorage.LockedException as error:
         raise UnavailableError(
             "the desktop's keyring is locked: unlock it in your password manager, such as Passwords and Keys",
+            ErrorId.KEYRING_UNAVAILABLE,
         ) from error
     # jeepney raises the last two for an address that it cannot use.
     except (secretstorage.SecretStorageException, DBusErrorResponse, OSError, RuntimeError, ValueError) as error:
         raise UnavailableError(
             "the desktop has no keyring, or it does not respond: set up GNOME Keyring or KWallet, and log in again",
+            ErrorId.KEYRING_UNAVAILABLE,
         ) from error
 
 

@@ -60,7 +60,6 @@ async def test_one_tick_starts_and_unlocks_every_login(tmp_path: Path, monkeypat
                 await check_page(tab, "Forget the passphrase")
                 await tab.press("form[action='/keys/forget'] button")
                 await check_page(tab, "Remember the passphrase")
-                (tmp_path / "keys.png").write_bytes(await tab.picture())
                 assert login.secrets() == []
                 await tick_and_send("vault")
                 await tab.says("Forget the passphrase")
@@ -71,7 +70,6 @@ async def test_one_tick_starts_and_unlocks_every_login(tmp_path: Path, monkeypat
                     await tab.says("Unlock Lucid")
                     await tick_and_send("passphrase")
                     await check_page(tab, "Your passphrase was not remembered")
-                    (tmp_path / "unlock.png").write_bytes(await tab.picture())
                     await tick_and_send("passphrase")  # which clears the tick
                     await tab.says("Newest sessions")
         finally:

@@ -29,6 +29,10 @@ pytestmark = [pytest.mark.component, pytest.mark.extended]
 PHRASE = b"a horse in the rain"
 REMEMBER = ("keys", "seal-tpm", "--keyring", "--passphrase-file", "phrase")
 FORGET = ("keys", "seal-tpm", "--keyring", "--remove")
+LIST_KEYRINGS = (
+    *("dbus-send", "--session", "--print-reply", "--dest=org.freedesktop.secrets", "/org/freedesktop/secrets"),
+    *("org.freedesktop.DBus.Properties.Get", "string:org.freedesktop.Secret.Service", "string:Collections"),
+)
 PROBE = """
 ask() { dbus-send --bus="$1" --print-reply --dest=org.freedesktop.secrets / org.freedesktop.DBus.Peer.Ping >&2; }
 ask "unix:path=$0/bus" && echo bus
@@ -159,6 +163,9 @@ async def test_guests_desktops_cannot_reach_the_keyring(home, login):
         assert reached([]) == {"bus", "abstract", "control", "files", "writable", "passphrase"}
         # It shares the owner's network, and with it a bus that has an abstract address.
         assert reached(bubblewrap.wrap_with_owners_files(home.path)) == {"abstract"}
+        second_keyring = [*bubblewrap.wrap_with_owners_files(home.path), "dbus-run-session", "--", *LIST_KEYRINGS]
+        listed = subprocess.run(second_keyring, capture_output=True, text=True, timeout=120, check=True).stdout
+        assert ("collection/session" in listed, "collection/login" in listed) == (True, False)
         strict = bubblewrap.wrap_command(display, Path(authority()), None, None, bubblewrap.private_folders(home.path))
         assert reached(strict) == ({"abstract"} if available_barrier() is SocketBarrier.NONE else set())
         if os.geteuid() == 0:  # only root can become another account
