@@ -220,10 +220,10 @@ def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | 
     if not count:
         sentence = words.gettext("Backups are on.")
     elif totals["replicated"] or config.store_chunks_to or any(copy.is_bucket for copy in copies):
-        sentence = words.ngettext("Your recording is safe.", "Your {count} recordings are safe.", count)
+        sentence = words.ngettext("Your {count} recording is safe.", "Your {count} recordings are safe.", count)
     else:
         sentence = words.ngettext(
-            "Your recording is safe on two disks.", "Your {count} recordings are safe on two disks.", count
+            "Your {count} recording is safe on two disks.", "Your {count} recordings are safe on two disks.", count
         )
     return Verdict("good", "safe", sentence, page="/backups")
 

@@ -78,9 +78,9 @@ def test_an_owner_is_safe_only_while_every_condition_holds(machine: Machine, dis
     checked(machine)
     assert code() == "unattended"
     assert machine.run("open", "--at-login").code == 0
-    assert printed(machine, "status").startswith("Your recording is safe on two disks.\n\n")
+    assert printed(machine, "status").startswith("Your 1 recording is safe on two disks.\n\n")
     page = home_page(machine)
-    assert "<h2>Your recording is safe on two disks</h2>" in page
+    assert "<h2>Your 1 recording is safe on two disks</h2>" in page
     assert advice_for("drill.due").sentence not in page
 
     for age_ms in (STALE_MS + 60_000, -STALE_MS - 60_000):
