@@ -7,12 +7,12 @@ from typing import Final
 
 from consensus.ids import SessionId
 from node.backup_destinations import registry
-from node.backup_destinations.cache import has_old_passphrase
 from node.backup_destinations.connection import refuse_empty_mount_point
 from node.backup_destinations.destination import Destination, new_destination, with_destination
 from node.backup_destinations.local_lock import backup_lock
 from node.backup_destinations.outcomes import (
     BackupAccount,
+    has_old_passphrase,
     load_backup_status,
     load_failed_checks,
     save_backup_status,

@@ -9,8 +9,7 @@ from typing import Final, NamedTuple
 
 from node.backup_destinations.destination import Destination, location_of, new_destination
 from node.home import disks
-from node.home.hanging import DiskHangsError, ask_disk, call_disk, is_hanging
-from node.objectstore.backends import read_file
+from node.home.hanging import DiskHangsError, ask_disk, call_disk, is_hanging, read_file
 from node.text.console import shell_word
 
 _OF_A_BACKUP: Final = re.compile(r"(destination-)?[0-9a-f]{32}")

@@ -13,8 +13,8 @@ from typing import Final
 
 from node.backup_destinations.directory import SET_ASIDE
 from node.backup_destinations.repository import SnapshotSeries, is_object
-from node.home.hanging import TRANSFER_S, ask_disk, call_disk
-from node.objectstore.backends import LEFTOVER, is_folder, read_file
+from node.home.hanging import TRANSFER_S, ask_disk, call_disk, read_file
+from node.objectstore.backends import LEFTOVER, is_folder
 from node.text.console import shell_word
 
 NAMED_MAX: Final = 20

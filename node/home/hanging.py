@@ -6,6 +6,7 @@ to the same place fail at once: a process waits for a disk only once.
 
 import errno
 import os
+import stat
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -70,6 +71,16 @@ def is_hanging(path: Path | str) -> bool:
     except DiskHangsError:
         return True
     return False
+
+
+def read_file(path: Path, size: int = -1) -> bytes:
+    """Read a regular file from its medium. Raises OSError for anything else, such as a FIFO, which would block."""
+    with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+        if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            raise OSError(errno.ENXIO, "it is not a regular file", str(path))
+        if size < 0:  # the page cache would hide damage on the medium from every check
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return file.read(size)
 
 
 def _touch(path: Path | str) -> None:

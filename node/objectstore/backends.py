@@ -3,7 +3,6 @@
 import errno
 import os
 import re
-import stat
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -12,7 +11,7 @@ from typing import Final, Protocol, TypeVar
 
 from node.exits import ErrorId, UnavailableError, UsageError, reason
 from node.home import mounts
-from node.home.hanging import TRANSFER_S, call_disk
+from node.home.hanging import TRANSFER_S, call_disk, read_file
 from node.net.endpoints import Endpoint
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError, ObjectUnreadableError
 from node.text.console import shell_word
@@ -179,16 +178,6 @@ def is_folder(path: Path) -> bool:
         return path.is_dir() and not (path.is_symlink() and path.parent.resolve().is_relative_to(path.resolve()))
     except PermissionError:
         return True  # using it reports why it cannot be used
-
-
-def read_file(path: Path, size: int = -1) -> bytes:
-    """Read a regular file from its medium. Raises OSError for anything else, such as a FIFO, which would block."""
-    with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
-        if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-            raise OSError(errno.ENXIO, "it is not a regular file", str(path))
-        if size < 0:  # the page cache would hide damage on the medium from every check
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        return file.read(size)
 
 
 def _read_folder(folder: Path, is_wanted: Callable[[str], object]) -> tuple[dict[str, int], list[str]]:
