@@ -63,6 +63,7 @@ async def test_alerts_of_a_service_are_shown_as_text_until_the_logout(
     assert "&lt;b&gt;Zoë&lt;/b&gt; is away" in shown.read_text()
 
 
+@pytest.mark.long
 async def test_click_signs_in_to_the_page_with_the_remedy(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     create_home(home, None)
     home.write_settings({"web_listen": f"127.0.0.1:{free_port()}"})
