@@ -32,7 +32,7 @@ from node.backup.storage.digests import DigestTable
 from node.backup.storage.inventory import Coverage, Origin, SessionInventory, write_origin
 from node.backup.storage.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.storage.locks import DestinationLocks, LockedError
-from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot
+from node.backup.storage.snapshots import SnapshotCatalog, StoredSnapshot, snapshot_id
 from node.backup.storage.vaults import store_vault
 from node.backup.storage.workers import ProgressCallback
 from node.backup_destinations import registry
@@ -468,7 +468,8 @@ def _prune(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored) -
     only_there = [
         f"{format_count(count, 'session')} of {run.catalog.readable[name].title}, which this node has lost or another "
         f"machine recorded. That snapshot was kept: `lucid-node backup add-sessions --from "
-        f"{shell_word(run.store.title)}` adds its sessions here"
+        f"{shell_word(run.store.title)}` adds its sessions here, and "
+        f"`lucid-node backup restore DIR --snapshot {snapshot_id(name)}` restores it"
         for name, count in extra.items()
     ]
     run.known.save_note("covered", [stored.name, *sorted(covered - {stored.name})])
