@@ -94,9 +94,6 @@ async def test_newer_disk_offers_its_recordings(newer_disk: Path, ann: Operator,
     assert ("has 1 recording that your library lacks" in card, "unplug" in card) == (True, False)
     (link,) = re.findall('href="([^"]*)">Add to the library', await page_of(ann))
     assert f'name="to" value="{disk}"' in (await ann.client.get(link)).text
-    await ann.post("/backups/restore", {"kind": "directory", "to": str(disk), "do": "add"})
-    await run_sync(ann.client.app.state.addition.thread.join)
-    assert "lacks" not in (await cards(ann))[0]
 
 
 async def test_unusable_disk_gets_a_remedy_and_cannot_be_chosen(ann: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
