@@ -148,7 +148,7 @@ class _Addition:
         source = read_for_restore(self._store, self._secrets, snapshot.name)
         rows = MissingRows(source.rows, library.sessions, self._home.network)
         remedy = f"`lucid-node backup restore DIR --trial --snapshot {snapshot_id(snapshot.name)}` restores it apart"
-        if not (rows.deleted & source.unconfirmed - deleted).isdisjoint(library.sessions):
+        if not ((rows.deleted - deleted) & source.unconfirmed).isdisjoint(library.sessions):
             result.faults.append(f"{snapshot.title} is from a trial restore that deleted sessions you have: {remedy}")
             return
         deleted |= rows.deleted

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import SessionId
-from node.alerts import Alert, queue_alert
+from node.alerts import Alert, Cause, queue_alert
 from node.alerts.findings import Finding
 from node.backup.last_run import DAY_MS
 from node.backup_destinations.cache import DESTINATION_NOTE, DestinationCache
@@ -61,7 +61,7 @@ def report_replaced(known: DestinationCache, lists: Collection[str]) -> str:
     """Raise an alert, once, for provisional lists that another data directory wrote. Return its message."""
     message = _describe_replaced(known.label)
     if not set(known.read_note(_REPLACED)).issuperset(lists):
-        queue_alert(Home(known.state.parent), Alert("BackupReplaced", message))
+        queue_alert(Home(known.state.parent), Alert("BackupReplaced", message, causes=(Cause("backup.replaced"),)))
         known.save_note(_REPLACED, [str(wall_ms()), *sorted(lists)])
     return message
 
