@@ -83,7 +83,7 @@ class StraySearch:
     def _note_all(self, paths: Iterable[Path]) -> None:
         for path in paths:
             try:
-                self.strays += self._on_disk(_with_encrypted_data, path)
+                self.strays += self._on_disk(partial(_with_encrypted_data, self._root), path)
             except OSError:
                 is_usual = path.name in _USUALLY_CLOSED or os.path.islink(path)
                 (self.unsearched if is_usual else self.strays).append(path)
@@ -105,23 +105,24 @@ def _folders_above(root: Path) -> list[Path]:
     return [folder for folder in folders[1 : top + 1] if folder.name]
 
 
-def _with_encrypted_data(path: Path) -> list[Path]:
+def _with_encrypted_data(root: Path, path: Path) -> list[Path]:
     """Return a path, or a link's target, if it has encrypted data. Raises OSError if that cannot be ruled out."""
     if path.is_symlink():
-        if os.path.isfile(path):
-            return _with_encrypted_data(path.resolve())
-        if is_folder(path) or (SET_ASIDE in path.name and path.readlink().is_absolute() and _is_dangling(path)):
+        target = Path(os.path.realpath(path))
+        if target.is_relative_to(root.resolve()):  # perhaps an intact object; a stray there is found by itself
+            return []
+        if os.path.isfile(target):
+            return _with_encrypted_data(root, target)
+        if is_folder(path) or (
+            SET_ASIDE in path.name and path.readlink().is_absolute() and not os.path.lexists(target)
+        ):
             raise OSError  # it leads out of the backup, perhaps to a disk that is away
         return []
     if path.is_dir():
-        return [path] if any(_with_encrypted_data(entry) for entry in path.iterdir()) else []
+        return [path] if any(_with_encrypted_data(root, entry) for entry in path.iterdir()) else []
     sample = read_file(path, _SAMPLE_BYTES) if path.is_file() else b""
     # Among 256 random bytes, about 162 are different. Text has fewer than 100.
     return [path] if len(sample) >= _SAMPLE_LEAST and len(set(sample)) > len(sample) // 2 else []
-
-
-def _is_dangling(link: Path) -> bool:
-    return not os.path.lexists(os.path.realpath(link))
 
 
 def _shell_path(path: Path) -> str:

@@ -19,7 +19,11 @@ loop=$(losetup -f --show image) || exit 77
 exec 3<"$loop"; losetup -d "$loop"  # it is detached when its last user ends
 mount.exfat-fuse -d "$loop" blue >/dev/null 2>&1 & daemon=$!
 until mountpoint -q blue; do kill -0 "$daemon" || exit 77; sleep 0.1; done
-run() { name=$1; shift; "$PYTHON" -P -m node --json "$@" >"$name" 2>>said && code=0 || code=$?; echo "$name $code" >>codes; }
+run() {
+    name=$1; shift; code=0
+    "$PYTHON" -P -m node --json "$@" >"$name" 2>>said || code=$?
+    echo "$name $code" >>codes
+}
 run init init --insecure-plaintext-keys
 run first record --input input
 run blue.added backup add "$PWD/blue/lucid" --name Blue

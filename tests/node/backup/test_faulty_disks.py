@@ -201,14 +201,15 @@ def test_damage_is_repaired_or_named_with_its_remedy(machine, disk, tmp_path, mo
     def has_secret():
         files = (Path(folder, name) for folder, _, names in os.walk(tmp_path) for name in names)
         outside = (file for file in files if not file.is_relative_to(machine.path) and os.path.isfile(file))
-        return any(not os.access(file, os.R_OK) or content in file.read_bytes() for file in outside)
+        return any(content in file.read_bytes() for file in outside)
 
     DAMAGE[damage](max(disk.glob(ENTRIES[entry]), key=lambda path: (chunk.is_relative_to(path), path)), disk)
     with without_privileges():
         if first == "backup":
             machine.backup()
         named = delete(machine, secret)
-        assert named or not has_secret()
+    assert named or not has_secret()
+    with without_privileges():
         for _ in range(4):
             code, _, advice = machine.backup()
             if code == 0 and "rm -r" not in advice:
