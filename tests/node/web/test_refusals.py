@@ -27,7 +27,7 @@ GERMAN = {"accept-language": "de", "accept": "text/html"}
         ("/settings", {"section": "snapshots", "backup_days": "viele"}, "backup_days", "backup_days"),
         ("/settings/tokens", {"name": "grafana"}, "scopes", "name"),
         ("/settings/accounts", {"name": "ann"}, "name", "name"),
-        ("/settings/accounts", {"name": "bob", "passphrase": PHRASE, "again": "other"}, "again", "name"),
+        ("/settings/accounts", {"name": "bob", "passphrase": PHRASE, "again": "other"}, "passphrase", "name"),
         ("/settings/network/create", {"name": "club", "gb": "viel"}, "gb", "name"),
         ("/join", {"invitation": "lucid-join:typo", "gb": "7"}, "invitation", "gb"),
         ("/access/add", {"name": "Laptop", "desktop": "login", "lasts": "bald"}, "lasts", "name"),
