@@ -62,10 +62,15 @@ def find_disks(destinations: list[Destination]) -> dict[str, str]:
                 connected[each.key] = moved
     for location in known:
         if is_unclaimed(location) and holds_backup(location):
-            here = [each for each in wanted if each.key not in connected and each.is_at(location)]
-            likely = here if is_hanging(location) else [each for each in here if not each.tag]
-            connected[(likely[0] if len(likely) == 1 else new_destination(destinations, location)).key] = location
+            unfound = [each for each in wanted if each.key not in connected]
+            connected[(_only_candidate(unfound, location) or new_destination(destinations, location)).key] = location
     return connected
+
+
+def _only_candidate(unfound: list[Destination], location: str) -> Destination | None:
+    """Return the only disk that can be at a location which shows no known tag."""
+    here = [each for each in unfound if each.is_at(location) and (not each.tag or is_hanging(location))]
+    return here[0] if len(here) == 1 else None
 
 
 def is_unused(title: str, destinations: list[Destination], connected: dict[str, str]) -> bool:

@@ -16,6 +16,7 @@ from node.backup.runs.create import BackupResult, back_up_and_record
 from node.backup.runs.rotation import back_up_connected
 from node.backup.source import BackupSource
 from node.backup.storage.snapshots import snapshot_id
+from node.backup.unplugging import is_ready_to_unplug
 from node.backup_destinations.connection import (
     create_directory,
     destination_warnings,
@@ -27,7 +28,6 @@ from node.backup_destinations.destination import location_of
 from node.backup_destinations.manage import add_destination
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.registry import all_destinations, key_at, remember_destination
-from node.backup_destinations.unplugging import is_ready_to_unplug
 from node.commands.backups.destinations import define_destinations, define_rename, define_retire
 from node.commands.backups.output import progress_reporter, report_same_disk
 from node.commands.backups.reminders import offer_login_start

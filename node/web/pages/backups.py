@@ -12,12 +12,12 @@ from node.backup.checks.results import COVERAGE_DAYS, CheckSummary, check_summar
 from node.backup.last_run import incomplete_warning, load_overdue_warning, load_shown_status
 from node.backup.options import effective_config
 from node.backup.restores.findings import count_missing_sessions
+from node.backup.unplugging import is_ready_to_unplug
 from node.backup_destinations.cache import read_cached_snapshots
 from node.backup_destinations.manage import DestinationStatus, list_destinations
 from node.backup_destinations.outcomes import SCRUB, load_failed_checks
 from node.backup_destinations.registry import backup_targets
 from node.backup_destinations.repository import HomeCopy
-from node.backup_destinations.unplugging import is_ready_to_unplug
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import protection_status

@@ -19,11 +19,11 @@ import pytest
 
 from node.backup.checks.results import find_destinations
 from node.backup.passphrase import replace_passphrase
+from node.backup.unplugging import ready_to_unplug
 from node.backup.upkeep_jobs import back_up_job
 from node.backup_destinations import strays
 from node.backup_destinations.local_lock import backup_lock
 from node.backup_destinations.paths import BackupPaths
-from node.backup_destinations.unplugging import ready_to_unplug
 from node.home import disks, hanging
 from node.web import folders
 from pipeline import durable
