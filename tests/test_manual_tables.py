@@ -22,6 +22,8 @@ from node.overlay.machine import Channel
 ROOT = Path(__file__).parent.parent
 PROTOCOL = (ROOT / "docs/internals/protocol.md").read_text()
 ARCHITECTURE = (ROOT / "docs/internals/architecture.md").read_text()
+STANDALONE = "pipeline/proofs/lucid_check.py"
+"""The independent checker is no part of the architecture."""
 RULES = ("consensus", "node/overlay", "node/sessions", "node/network_spec/network_file.py")
 """The modules that define the protocol's constants."""
 
@@ -116,7 +118,7 @@ def importers() -> dict[str, set[str]]:
 
 
 def test_library_imports_match_architecture_page() -> None:
-    known = importers()
+    known = {library: files - {STANDALONE} for library, files in importers().items()}
     for package, where, _ in table(ARCHITECTURE, "Library"):
         paths, files = re.findall(r"`([^`]+)`", where), known.get(package.split("`")[1], set())
         assert [path for path in paths if not any(file.startswith(path) for file in files)] == [], package

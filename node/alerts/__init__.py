@@ -47,7 +47,7 @@ class AlertState(StrEnum):
     RESOLVED = "resolved"
 
 
-class Cause(NamedTuple):
+class AlertCause(NamedTuple):
     """The identity of a problem. Its message cannot serve as one, because that has changing numbers."""
 
     code: str
@@ -69,7 +69,7 @@ class Alert:
     """When the condition started, in Unix ms; 0 means now."""
     until: Millis = Millis(0)  # noqa: RUF009
     """When the condition ended, for a resolved alert."""
-    causes: tuple[Cause, ...] = ()
+    causes: tuple[AlertCause, ...] = ()
     """The findings that it reports. Most events have none."""
 
 
@@ -175,10 +175,10 @@ def _folder(home: Home) -> Path:
     return home.alerts / "kept"
 
 
-def parse_cause(fields: Sequence[object]) -> Cause:
+def parse_cause(fields: Sequence[object]) -> AlertCause:
     """Read a stored cause. Raises ValueError or TypeError."""
     code, subject, destination = map(str, fields)
-    return Cause(code, subject, destination)
+    return AlertCause(code, subject, destination)
 
 
 def _parse(data: bytes) -> tuple[Alert, Millis, tuple[str, ...]]:

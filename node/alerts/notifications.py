@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
-from node.alerts import Alert, AlertState, Cause, Severity
+from node.alerts import Alert, AlertCause, AlertState, Severity
 from node.alerts.advice import advice_for
 from node.alerts.rules import HOUR_MS
 from node.text.ordinary_text import clean_line
@@ -60,7 +60,7 @@ def notifications_for(alert: Alert) -> list[Notification]:
     ]
 
 
-def _explain(alert: Alert, cause: Cause) -> Notification:
+def _explain(alert: Alert, cause: AlertCause) -> Notification:
     advice = advice_for(_EXPLAINED_BY.get(cause.subject, cause.code))
     if alert.state is AlertState.RESOLVED:
         return Notification("Lucid: a problem is solved", f"This no longer applies: {advice.sentence}")

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consensus.ids import Millis
-from node.alerts import Alert, AlertState, Cause, Severity
+from node.alerts import Alert, AlertCause, AlertState, Severity
 from node.alerts.advice import advice_for
 
 MINUTE_MS: Final = 60_000
@@ -190,7 +190,7 @@ _USUAL_AT_START: Final = OF_DAEMON | {"NodeNotUp", "RetentionOverdue"}
 class HeldCause(NamedTuple):
     """The state of one cause of an alert."""
 
-    cause: Cause
+    cause: AlertCause
     since: Millis
     seen: Millis
     told: Millis
@@ -215,7 +215,7 @@ def evaluate_rules(
     *,
     has_daemon: bool = True,
     remedied: Collection[str] = (),
-    causes: Collection[Cause] = (),
+    causes: Collection[AlertCause] = (),
 ) -> tuple[dict[str, HeldAlert], list[Alert]]:
     """Evaluate the rules; return their new state and the alerts to send.
 
@@ -249,8 +249,8 @@ def evaluate_rules(
 
 
 def _advance(
-    rule: AlertRule, before: HeldAlert, present: Collection[Cause], now: Millis, *, was_blind: bool
-) -> tuple[HeldAlert, tuple[Cause, ...]]:
+    rule: AlertRule, before: HeldAlert, present: Collection[AlertCause], now: Millis, *, was_blind: bool
+) -> tuple[HeldAlert, tuple[AlertCause, ...]]:
     """Return the next state of a rule whose problem is present, and the causes to send."""
     since = min(before.since, now)
     confirmed = max(since, min(before.seen, now)) if was_blind and rule.alert in _USUAL_AT_START else now
@@ -261,16 +261,18 @@ def _advance(
     return HeldAlert(since, now, before.says, is_firing, causes), due
 
 
-def _causes_of(rule: AlertRule, findings: Collection[str], causes: Collection[Cause]) -> list[Cause]:
+def _causes_of(rule: AlertRule, findings: Collection[str], causes: Collection[AlertCause]) -> list[AlertCause]:
     if rule.has_one_cause:
-        return [Cause(rule.codes[0])]
+        return [AlertCause(rule.codes[0])]
     codes = [code for code in rule.codes if code in findings]
     return [
-        cause for code in codes for cause in sorted({each for each in causes if each.code == code} or {Cause(code)})
+        cause
+        for code in codes
+        for cause in sorted({each for each in causes if each.code == code} or {AlertCause(code)})
     ]
 
 
-def _track_causes(before: HeldAlert, present: Collection[Cause], now: Millis) -> list[HeldCause]:
+def _track_causes(before: HeldAlert, present: Collection[AlertCause], now: Millis) -> list[HeldCause]:
     """Return the state of the present causes, and of the reported ones that may only be flapping."""
     known = {each.cause: each for each in before.causes}
     # Releases up to 0.5.0 stored no causes. What they have reported is not news.

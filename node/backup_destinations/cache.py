@@ -23,11 +23,10 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.records import pack, unpack
-from node.backup_destinations.destination import Destination, cache_folder, unlisted_destination
+from node.backup_destinations.destination import DESTINATION_NOTE, Destination, cache_folder, unlisted_destination
 from node.backup_destinations.outcomes import OLD_VAULT, has_old_passphrase
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.repository import OVERHEAD, HomeCopy, SnapshotSeries, fetch_piece
-from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
@@ -50,13 +49,6 @@ WRITTEN_SNAPSHOTS: Final = StateFile(
 )
 CACHED_SNAPSHOT: Final = StateFile(
     f"backups/copies/*/{COPIES}", partial(unpack, HomeCopy), OnDamage.REBUILD, "that snapshot is fetched again"
-)
-DESTINATION_NOTE: Final = StateFile(
-    "backups/copies/*/*.json",
-    json_as(list[str]),
-    OnDamage.IGNORE,
-    "the results of earlier backups and checks at one destination are unknown",
-    "run `rm {file}`, and check each backup again",
 )
 
 

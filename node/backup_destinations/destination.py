@@ -15,6 +15,7 @@ from typing import Final, TypedDict
 from blake3 import blake3
 
 from node.control.schema import json_as
+from node.files.state_file import OnDamage, StateFile
 from node.home.hanging import ask_disk
 
 _URL: Final = re.compile(r"(?i)(https?://[^/]*)(.*)")
@@ -127,6 +128,15 @@ def unlisted_destination(others: Collection[Destination], key: str, marker: str 
     names = (f"{'Bucket' if is_bucket(key) else 'Disk'} {number}" for number in count(1))
     name = next(name for name in names if name.casefold() not in taken)
     return Destination(key, name, [_KEY_SUFFIX.sub("", key)], marker)
+
+
+DESTINATION_NOTE: Final = StateFile(
+    "backups/copies/*/*.json",
+    json_as(list[str]),
+    OnDamage.IGNORE,
+    "the results of earlier backups and checks at one destination are unknown",
+    "run `rm {file}`, and check each backup again",
+)
 
 
 def cache_folder(state: Path, key: str) -> Path:

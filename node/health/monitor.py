@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 from consensus.ids import Millis, SessionId
 from consensus.replicas.placement import REPLICAS
-from node.alerts import Alert, AlertState, Cause, Severity, queue_alert
+from node.alerts import Alert, AlertCause, AlertState, Severity, queue_alert
 from node.alerts.anomalies import COMPARED_DAYS, PastSession, check_aborted, check_interrupted, check_length
 from node.alerts.findings import Check, Finding
 from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS, evaluate_rules
@@ -150,7 +150,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
         now,
         has_daemon=status is not None and status["running"],
         remedied=["TrafficLimited"] if has_new_limit else [],
-        causes=[Cause(problem.code, problem.subject, problem.destination or "") for problem in problems],
+        causes=[AlertCause(problem.code, problem.subject, problem.destination or "") for problem in problems],
     )
     if before.looked and now - before.looked > BLIND_MS:
         off = f"the node was off, or could not run its health check, for {span(now - before.looked)}"

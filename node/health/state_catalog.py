@@ -11,7 +11,8 @@ from node.alerts.state import HEALTH_STATE
 from node.backup.checks.read_back import READ_TIMES
 from node.backup.checks.results import LAST_CHECK
 from node.backup.losses import LOST_BACKUP_STATE
-from node.backup_destinations.cache import CACHED_SNAPSHOT, DESTINATION_NOTE, WRITTEN_SNAPSHOTS
+from node.backup_destinations.cache import CACHED_SNAPSHOT, WRITTEN_SNAPSHOTS
+from node.backup_destinations.destination import DESTINATION_NOTE
 from node.backup_destinations.outcomes import BACKUP_STATUS, DESTINATION_STATUS, FAILED_CHECKS
 from node.backup_destinations.registry import DESTINATION_ACCESS, DESTINATION_IDS, NAMED_DESTINATIONS, RECEIPT
 from node.files.failures import FAILURE

@@ -49,7 +49,7 @@ _DOUBTS: Final = frozenset({"drill.due", "work.backups"})
 """The findings that show no loss, but leave open whether a restore would work."""
 
 
-class Wording(Protocol):
+class Language(Protocol):
     """The language of a verdict."""
 
     def gettext(self, english: str, **values: object) -> str:
@@ -76,11 +76,11 @@ class _English:
         return (singular if count == 1 else plural).format(count=f"{count:,}", **values)
 
 
-ENGLISH: Final[Wording] = _English()
+ENGLISH: Final[Language] = _English()
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class NodeVerdict:
     """The state of a node in one sentence."""
 
     level: Literal["good", "idle", "problem"]
@@ -94,7 +94,7 @@ class Verdict:
     """The message for a terminal, with its commands. It is always in English."""
 
 
-def status_verdict(home: Home, status: NodeStatus) -> Verdict:
+def status_verdict(home: Home, status: NodeStatus) -> NodeVerdict:
     """Return the verdict for `status`, which has no time for all the checks of `doctor`. Raises CommandError."""
     findings = remembered_findings(home)
     if status["network_damage"]:
@@ -117,10 +117,10 @@ def status_verdict(home: Home, status: NodeStatus) -> Verdict:
 
 def remembered_findings(home: Home) -> list[Finding]:
     """Return the problems that a recent health check found, except those that each caller checks for itself."""
-    found = {} if _check_age(home) is None else load_health_state(home).found
+    messages = {} if _check_age(home) is None else load_health_state(home).found
     return [
         Finding(code, message, stops=advice_for(code).stops)
-        for code, message in found.items()
+        for code, message in messages.items()
         if not code.startswith(_CHECKED_EACH_TIME)
     ]
 
@@ -137,7 +137,7 @@ def name_backup_work(findings: list[tuple[str, Finding]], failed_work: Mapping[s
     ]
 
 
-def backups_verdict(home: Home, totals: ProtectionTotals, warnings: Mapping[str, str], words: Wording) -> Verdict:
+def backups_verdict(home: Home, totals: ProtectionTotals, warnings: Mapping[str, str], words: Language) -> NodeVerdict:
     """Return the verdict on the node's own recordings, given the problems of its backups by code."""
     findings = [*remembered_findings(home), *(Finding(code, message) for code, message in warnings.items())]
     findings += check_home.check_restore_test(home)
@@ -149,8 +149,8 @@ def decide_verdict(
     totals: ProtectionTotals,
     findings: Iterable[Finding],
     daemon: DaemonStatus | None,
-    words: Wording = ENGLISH,
-) -> Verdict:
+    words: Language = ENGLISH,
+) -> NodeVerdict:
     """Return the verdict that fits the node's role. `daemon` is None if none responded. Raises CommandError."""
     findings = worst_first(findings)
     if problem := _problem(home, totals, findings, words):
@@ -171,7 +171,7 @@ def is_volunteer(home: Home) -> bool:
     return os.path.exists(home.network) and home.config().replicas_gb > 0
 
 
-def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], words: Wording) -> Verdict | None:
+def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], words: Language) -> NodeVerdict | None:
     """Return the worst of what stops the node or endangers data."""
     grave = worst_first(finding for finding in findings if _is_grave(finding))
     if stopping := next((finding for finding in grave if finding.stops), None):
@@ -179,7 +179,7 @@ def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], word
     if locked := _locked_keys_warning(home):
         sentence = words.gettext("Backups and checks cannot run, because your keys are locked.")
         remedy = words.gettext("Open Lucid, and enter your passphrase.")
-        return Verdict("problem", "locked", sentence, remedy, details=locked)
+        return NodeVerdict("problem", "locked", sentence, remedy, details=locked)
     if not (count := without_second_copy(totals)):
         return _reporting(grave[0], words) if grave else None
     sentence = words.ngettext(
@@ -194,7 +194,7 @@ def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], word
         remedy = words.gettext("Keep Lucid running and connected, or set up backups.")
     else:
         remedy = words.gettext("Set up backups: whatever is only on this computer is lost with it.")
-    return Verdict("problem", "uncopied", sentence, remedy, "/backups")
+    return NodeVerdict("problem", "uncopied", sentence, remedy, "/backups")
 
 
 def _is_grave(finding: Finding) -> bool:
@@ -203,18 +203,18 @@ def _is_grave(finding: Finding) -> bool:
     return finding.stops or advice_for(finding.code).at_risk or finding.code in _CRITICAL | _DOUBTS
 
 
-def _reporting(finding: Finding, words: Wording) -> Verdict:
+def _reporting(finding: Finding, words: Language) -> NodeVerdict:
     advice = advice_for(finding.code)
     sentence, remedy = words.gettext(advice.sentence), words.gettext(advice.remedy)
-    return Verdict("problem", finding.code, sentence, remedy, advice.page, finding.mend)
+    return NodeVerdict("problem", finding.code, sentence, remedy, advice.page, finding.mend)
 
 
-def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | None, words: Wording) -> Verdict:
+def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | None, words: Language) -> NodeVerdict:
     """Return the verdict of an owner all of whose recordings have a second copy."""
     count, config = totals["replicated"] + totals["backed_up"], home.config()
     copies = [receipt.destination for receipt in KnownBackups.load(home.backups).receipts if receipt.is_protection]
     if not count and not (config.backup_to and copies):
-        return Verdict("idle", "empty", words.gettext("Nothing is backed up yet."), page="/backups")
+        return NodeVerdict("idle", "empty", words.gettext("Nothing is backed up yet."), page="/backups")
     if neglect := _neglect(home, daemon, words):
         return neglect
     if not count:
@@ -225,16 +225,16 @@ def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | 
         sentence = words.ngettext(
             "Your {count} recording is safe on two disks.", "Your {count} recordings are safe on two disks.", count
         )
-    return Verdict("good", "safe", sentence, page="/backups")
+    return NodeVerdict("good", "safe", sentence, page="/backups")
 
 
-def _on_storage(home: Home, daemon: DaemonStatus, words: Wording) -> Verdict:
+def _on_storage(home: Home, daemon: DaemonStatus, words: Language) -> NodeVerdict:
     """Return the verdict of a running volunteer's node that has no known problem."""
     if daemon.get("leaving"):
-        return Verdict("idle", "leaving", words.gettext("This node is leaving the network permanently."))
+        return NodeVerdict("idle", "leaving", words.gettext("This node is leaving the network permanently."))
     if daemon.get("excluded"):
         sentence = words.gettext("The voters have excluded this node from storage.")
-        return Verdict("problem", "excluded", sentence, words.gettext("Ask them to end the exclusion."), "/network")
+        return NodeVerdict("problem", "excluded", sentence, words.gettext("Ask them to end the exclusion."), "/network")
     if neglect := _neglect(home, daemon, words):
         return neglect
     age = words.length(max(1000, _check_age(home) or 0))
@@ -248,16 +248,16 @@ def _on_storage(home: Home, daemon: DaemonStatus, words: Wording) -> Verdict:
         )
     else:
         sentence = words.gettext("Healthy: ready to store for other members, last checked {age} ago.", age=age)
-    return Verdict("good", "healthy", sentence)
+    return NodeVerdict("good", "healthy", sentence)
 
 
-def _neglect(home: Home, daemon: DaemonStatus | None, words: Wording) -> Verdict | None:
+def _neglect(home: Home, daemon: DaemonStatus | None, words: Language) -> NodeVerdict | None:
     """Return why a problem could go unnoticed: nothing has checked lately, or nothing will after a reboot."""
     if _check_age(home) is None:
         last = load_upkeep(home)["jobs"].get(HEALTH.name)
         if is_hosted(home) and not (last and last["problem"]):
-            return Verdict("idle", "checking", words.gettext("Lucid will check this computer in the next minutes."))
-        return Verdict(
+            return NodeVerdict("idle", "checking", words.gettext("Lucid will check this computer in the next minutes."))
+        return NodeVerdict(
             "problem",
             "unchecked",
             words.gettext("Lucid has not checked this computer lately."),
@@ -265,7 +265,7 @@ def _neglect(home: Home, daemon: DaemonStatus | None, words: Wording) -> Verdict
         )
     if data_directory.is_supervised() or (daemon and daemon.get("supervised")) or _starts_by_itself(home):
         return None
-    return Verdict(
+    return NodeVerdict(
         "problem",
         "unattended",
         words.gettext("Lucid will not start again after this computer restarts."),

@@ -949,11 +949,16 @@ def exhibit_files(members: list[tuple[str, Opener]]) -> dict[str, Opener]:
     return files
 
 
+def open_file(path: Path) -> IO[bytes]:
+    """Open a file of an unpacked exhibit."""
+    return path.open("rb")
+
+
 def unpack(source: IO[bytes] | Path, stack: ExitStack) -> tuple[IO[bytes], str, dict[str, Opener]]:
     """Return the bundle in a file or directory, the kind of its packaging, and the files if it is an exhibit."""
     if isinstance(source, Path):
         paths = [path for path in source.rglob("*") if path.is_symlink() or not path.is_dir()]
-        exhibit = exhibit_files([(path.relative_to(source).as_posix(), partial(path.open, "rb")) for path in paths])
+        exhibit = exhibit_files([(path.relative_to(source).as_posix(), partial(open_file, path)) for path in paths])
     else:
         start = source.read(4096)
         if b"\0" not in start and b"<!doctype html" in start.lower():
@@ -1059,15 +1064,15 @@ def describe_content(result: Result) -> Iterator[str]:
     if result.packaging == "exhibit":
         yield "Exhibit: video.mp4, trail.jsonl and the timestamps' files are those of the proof"
         yield f"SHA-256 of video.mp4: {result.video_sha256}"
-        yield "Not checked: trail.txt and facts.html; read trail.jsonl instead, or use `lucid-node verify`"
+        yield "Not checked: trail.txt and facts.html; read trail.jsonl instead, or use `lucid-node verify FILE`"
     if result.packaging == "page":
         yield "Not checked: the page around the proof; do not rely on what a browser shows, but watch what --out writes"
     if "timestamps.cbor" in bundle.files:
-        yield "Not checked: the timestamps; use `lucid-node verify`, or `openssl ts -verify` on an exhibit's files"
+        yield "Not checked: the timestamps; use `lucid-node verify FILE`, or `openssl ts -verify` in an exhibit"
     if "anchors.cbor" in bundle.files:
         yield "Not checked: the anchors on a network's chain; use `lucid-node verify FILE --network NETWORK`"
     if bundle.manifest["participants"]:
-        yield "Not checked: the guests' view receipts in the audit trail; use `lucid-node verify --seen`"
+        yield "Not checked: the guests' view receipts in the audit trail; use `lucid-node verify FILE --seen`"
 
 
 def read_passphrase(path: str | None) -> str:

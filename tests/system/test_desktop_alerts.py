@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
-from node.alerts import Alert, Cause, desktop, queue_alert
+from node.alerts import Alert, AlertCause, desktop, queue_alert
 from node.alerts.advice import advice_for
 from node.commands.getting_started.open_at_login import run_at_login
 from node.commands.operation import alerts
@@ -68,7 +68,7 @@ async def test_click_signs_in_to_the_page_with_the_remedy(home: Home, monkeypatc
     create_home(home, None)
     home.write_settings({"web_listen": f"127.0.0.1:{free_port()}"})
     monkeypatch.setenv("BROWSER", "true")
-    queue_alert(home, Alert("BackupLate", "run `lucid-node backup`", causes=(Cause("backup.late"),)))
+    queue_alert(home, Alert("BackupLate", "run `lucid-node backup`", causes=(AlertCause("backup.late"),)))
     async with login(monkeypatch) as (display, shown):
         await trio.to_thread.run_sync(desktop.DesktopAlerts(home).show_new)
         try:

@@ -2,14 +2,13 @@
 
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from consensus.ids import SessionId
-from node.alerts import Alert, Cause, queue_alert
+from node.alerts import Alert, AlertCause, queue_alert
 from node.alerts.findings import Finding
 from node.backup.last_run import DAY_MS
-from node.backup_destinations.cache import DESTINATION_NOTE, DestinationCache
-from node.backup_destinations.destination import cache_folder
+from node.backup_destinations.destination import DESTINATION_NOTE, cache_folder
 from node.backup_destinations.registry import load_receipts, possible_copies
 from node.home.data_directory import Home
 from node.home.trial_restore import (
@@ -22,6 +21,9 @@ from node.home.trial_restore import (
 )
 from node.text.console import format_count, shell_word
 from pipeline.clock import wall_ms
+
+if TYPE_CHECKING:  # it loads trio, which `status` does without
+    from node.backup_destinations.cache import DestinationCache
 
 _REPLACED: Final = "replaced"
 """The note with the time at which a backup last found another directory's provisional lists, and their names."""
@@ -57,11 +59,11 @@ def restore_findings(home: Home, deleted: Collection[SessionId]) -> Iterator[Fin
             )
 
 
-def report_replaced(known: DestinationCache, lists: Collection[str]) -> str:
+def report_replaced(known: "DestinationCache", lists: Collection[str]) -> str:
     """Raise an alert, once, for provisional lists that another data directory wrote. Return its message."""
     message = _describe_replaced(known.label)
     if not set(known.read_note(_REPLACED)).issuperset(lists):
-        queue_alert(Home(known.state.parent), Alert("BackupReplaced", message, causes=(Cause("backup.replaced"),)))
+        queue_alert(Home(known.state.parent), Alert("BackupReplaced", message, causes=(AlertCause("backup.replaced"),)))
         known.save_note(_REPLACED, [str(wall_ms()), *sorted(lists)])
     return message
 
@@ -79,12 +81,12 @@ def count_missing_sessions(state: Path, key: str) -> int:
     return sum(int(count) for count in counts if count.isdecimal())
 
 
-def save_missing_sessions(known: DestinationCache, counts: Mapping[str, int]) -> None:
+def save_missing_sessions(known: "DestinationCache", counts: Mapping[str, int]) -> None:
     """Record how many sessions each snapshot has that the library lacks."""
     known.save_note(_MORE_SESSIONS, (f"{name} {count}" for name, count in counts.items()))
 
 
-def limit_missing_sessions(known: DestinationCache, snapshots: Collection[str]) -> None:
+def limit_missing_sessions(known: "DestinationCache", snapshots: Collection[str]) -> None:
     """Stop reporting the sessions of all other snapshots, which have been added or removed."""
     lines = known.read_note(_MORE_SESSIONS)
     known.save_note(_MORE_SESSIONS, (line for line in lines if line.partition(" ")[0] in snapshots))

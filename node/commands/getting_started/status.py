@@ -25,7 +25,7 @@ from node.health.status import (
     restart_notice,
     status_of,
 )
-from node.health.verdict import Verdict, status_verdict
+from node.health.verdict import NodeVerdict, status_verdict
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.credit_limit import describe_uncredited
@@ -78,7 +78,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE if status["running"] else UNAVAILABLE
 
 
-def _after_verdict(verdict: Verdict, lines: list[str]) -> list[str]:
+def _after_verdict(verdict: NodeVerdict, lines: list[str]) -> list[str]:
     is_repeated = any(verdict.details in line for line in lines)
     return [*filter(None, (verdict.sentence, verdict.remedy, "" if is_repeated else verdict.details)), "", *lines]
 

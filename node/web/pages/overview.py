@@ -24,7 +24,7 @@ from node.health.calls import STATUS, DaemonStatus
 from node.health.doctor import check_daemon, machine_checks, run_checks, status_findings
 from node.health.isolation import reaches_no_member
 from node.health.status import StoredStatus, protection_status, status_of, stored_status
-from node.health.verdict import ENGLISH, Wording, decide_verdict, is_volunteer, name_backup_work, remembered_findings
+from node.health.verdict import ENGLISH, Language, decide_verdict, is_volunteer, name_backup_work, remembered_findings
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.index.lookup_client import annotations_of
@@ -120,7 +120,7 @@ async def show_history(request: Request, ask: DaemonClientDep, period: str = "da
     return page(request, "history.html", history=await ask.run_in_thread(charts_of, period))
 
 
-def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool, words: Wording = ENGLISH) -> dict[str, Any]:
+def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool, words: Language = ENGLISH) -> dict[str, Any]:
     """Return the verdict, the data of `status` and `doctor`, and what is running. Blocks."""
     diagnosis = diagnoses.current(is_forced=is_reloaded)
     home = HomeWithDefaults(home.path)

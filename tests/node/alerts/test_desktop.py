@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from node.alerts import Alert, AlertState, Cause, Severity, desktop, queue_alert
+from node.alerts import Alert, AlertCause, AlertState, Severity, desktop, queue_alert
 from node.alerts.advice import advice_for
 from node.alerts.delivery import ConfiguredAlertSender
 from node.alerts.desktop import RETRY_S, DesktopAlerts
@@ -77,7 +77,7 @@ def test_only_a_service_guesses_the_bus(environment: dict[str, str], attempts: i
 
 def test_reminders_that_waited_for_a_login_are_shown_once(server: Mock, tmp_path: Path) -> None:
     home = Home(tmp_path)
-    for cause in (Cause("upkeep.overdue", "upkeep-overdue.backup"), *[Cause("backup.late")] * 4):
+    for cause in (AlertCause("upkeep.overdue", "upkeep-overdue.backup"), *[AlertCause("backup.late")] * 4):
         queue_alert(home, Alert("BackupLate", "run `lucid-node backup`", causes=(cause,)))
     DesktopAlerts(home).show_new()
     assert shown(server) == [advice_for("backup.late").remedy]

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis
-from node.alerts import Alert, AlertState, Cause, Severity
+from node.alerts import Alert, AlertCause, AlertState, Severity
 from node.alerts.rules import BLIND_MS, DAY_MS, GONE_MS, HOUR_MS, MINUTE_MS, OF_DAEMON, RULES, HeldAlert, evaluate_rules
 from node.alerts.state import HEALTH_STATE
 
@@ -25,7 +25,7 @@ class Node:
 
     def check(self, *codes: str, after: int = LOOK) -> list[Alert]:
         self.now += after
-        causes = [Cause(*code.split()) for code in codes]
+        causes = [AlertCause(*code.split()) for code in codes]
         findings = {cause.code: f"{cause.code} it is" for cause in causes}
         self.held, alerts = evaluate_rules(
             self.held,
@@ -43,7 +43,7 @@ def test_persistent_finding_fires_once_and_resolves_once() -> None:
     node = Node()
     assert [node.check("disk.low") for _ in range(6)] == [[]] * 6
     since, seen = BEGAN + LOOK, BEGAN + 11 * LOOK
-    causes = (Cause("disk.low"),)
+    causes = (AlertCause("disk.low"),)
     assert node.check("disk.low") == [Alert("DiskLow", "disk.low it is", since=Millis(since), causes=causes)]
     assert [node.check("disk.low") for _ in range(4)] == [[]] * 4
     assert [node.check() for _ in range(3)] == [[]] * 3
@@ -80,9 +80,9 @@ def test_first_check_after_waking_does_not_report_the_network() -> None:
 
 def test_each_new_cause_is_sent_once_it_has_lasted() -> None:
     node, first, second = Node(), "work.failed traffic", "work.failed upkeep.backup"
-    assert [alert.causes for _ in range(9) for alert in node.check(first)] == [(Cause(*first.split()),)]
+    assert [alert.causes for _ in range(9) for alert in node.check(first)] == [(AlertCause(*first.split()),)]
     assert node.check(first, second) + node.check(first) == []
-    assert [alert.causes for _ in range(9) for alert in node.check(first, second)] == [(Cause(*second.split()),)]
+    assert [alert.causes for _ in range(9) for alert in node.check(first, second)] == [(AlertCause(*second.split()),)]
     assert [alert for turn in range(20) for alert in node.check(first, *[second] * (turn % 2))] == []
 
 
