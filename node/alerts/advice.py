@@ -50,7 +50,9 @@ _INSTALL_PACKAGES: Final = "Install the packages that the details name."
 _RUN_COMMAND: Final = "Run the command that the details give."
 _REPAIR_FILE: Final = "Follow the details, which name the file and how to repair it."
 _REMOVE_CAUSE: Final = "Remove the cause that the details name. Lucid tries again automatically."
-_CHECK_BACKUP_DISK: Final = "Reconnect the backup disk, and check that it has free space. The details name the cause."
+_CHECK_BACKUP_DISK: Final = (
+    "Reconnect the backup disk. It may be full, read-only or faulty: the details name the cause."
+)
 _RECOVER: Final = "Run `lucid-node recover`."
 _INSTALL_TOR: Final = "Run `lucid-node install-tor`."
 _WAIT: Final = "Wait a minute."
@@ -280,7 +282,7 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "backup.deleted_copies": Advice(
             "A backup may still hold sessions that you deleted.",
-            "Connect its disk, and let Lucid back up there with permission to delete.",
+            "Connect its disk: the next backup removes them. If they stay, follow the details.",
             "/backups",
         ),
         "backup.trial": Advice(

@@ -187,14 +187,30 @@ def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], word
     )
     if cause := next((finding for finding in grave if finding.code.startswith("backup.")), None):
         advice = _reporting(cause, words)
-        remedy = f"{advice.sentence} {advice.remedy}"
+        disk = f"{cause.destination}: " if cause.destination else ""
+        remedy = f"{disk}{advice.sentence} {advice.remedy}"
     elif home.config().backup_to:
-        remedy = words.gettext("Connect a backup disk, and keep Lucid running.")
+        remedy = _until_next_backup(home, words)
     elif os.path.exists(home.network):
         remedy = words.gettext("Keep Lucid running and connected, or set up backups.")
     else:
         remedy = words.gettext("Set up backups: whatever is only on this computer is lost with it.")
-    return NodeVerdict("problem", "uncopied", sentence, remedy, "/backups")
+    return NodeVerdict("problem", "uncopied", sentence, remedy, "/backups", cause.mend if cause else "")
+
+
+def _until_next_backup(home: Home, words: Language) -> str:
+    """Return what the owner has to do for the next automatic backup to be made."""
+    from node.backup_destinations.settings import known_destinations  # slow to import
+
+    configured = home.config().backup_to
+    automatic = [each for each in known_destinations(home) if each.destination.is_automatic(configured)]
+    steps = []
+    if automatic and all(each.is_away for each in automatic):
+        names = ", ".join(each.destination.name for each in automatic)
+        steps.append(words.gettext("Connect a backup disk: {names}.", names=names))
+    if not is_hosted(home):
+        steps.append(words.gettext("Start Lucid: backups are made only while it is running."))
+    return " ".join(steps) or words.gettext("Lucid backs up automatically. Keep it running until that has finished.")
 
 
 def _is_grave(finding: Finding) -> bool:

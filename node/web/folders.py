@@ -27,6 +27,8 @@ FOLDERS_SHOWN: Final = 200
 FOLDERS_SEARCHED: Final = 500
 """The number of folders on each disk that are examined for a backup, down to the second level."""
 NEW_FOLDER: Final = "Lucid backup"
+_PLUGGED_IN: Final = re.compile("(?:/run)?/media/")
+"""Where a desktop mounts disks. Anything else that is read-only was usually mounted so on purpose."""
 
 
 class OfferedFolder(NamedTuple):
@@ -67,7 +69,7 @@ def _offer(disk: Path, free: int, data_directory: Path) -> OfferedFolder | None:
     if offered.is_same_disk:
         return None  # it is not worth a remedy
     if os.statvfs(disk).f_flag & os.ST_RDONLY:
-        return offered._replace(is_read_only=True)
+        return offered._replace(is_read_only=True) if _PLUGGED_IN.match(str(disk)) else None
     return offered._replace(command=access_command(offered.folder))
 
 
@@ -112,6 +114,11 @@ def picked_folder(sent: Mapping[str, str]) -> Path:
     if not (text.startswith("/") and is_ordinary_line(text)):
         raise field_error("to", translatable("Enter the folder's full path, such as /media/disk/lucid."))
     return Path(text)
+
+
+def disk_label(folder: Path) -> str:
+    """Return the name under which the picker offers a folder's disk, or an empty string if it offers none."""
+    return next((disk.name for disk in reversed(disks.mounted_disks()) if folder.is_relative_to(disk)), "")
 
 
 def _disks() -> Iterator[tuple[Path, int]]:

@@ -277,6 +277,8 @@ def restore(
         write(home.eras, opened.secrets.identity, replace(eras, has_signed=True))
         begin_trial(home.backups, replace(unanswered or UnansweredRestore(), destination=known.key))
         durable.replace(home.vault, opened.vault)
+        if opened.is_stored:  # a vault that is newer than every backup counts as not backed up
+            os.utime(home.vault, ns=(receipt.made * 1_000_000,) * 2)
         durable.replace(home.version, records.version, 0o644)
         home.restoring.unlink()
     except NoSpaceError as error:

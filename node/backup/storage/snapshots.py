@@ -136,7 +136,8 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
                     coverage = its_coverage
                     others = []
         choice.faults.extend(
-            f"{other.title} has {format_count(count, 'more session')}: restore it into another directory with "
+            f"{other.title} has {format_count(count, 'more session')}: run `lucid-node backup add-sessions` for this "
+            "destination, or restore it into another directory with "
             f"`lucid-node backup restore DIR --snapshot {snapshot_id(other.name)}`"
             for other, count in others
         )

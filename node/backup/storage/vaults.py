@@ -11,14 +11,17 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
 from blake3 import blake3
 
 from node.backup_destinations.repository import READ_ATTEMPTS, SnapshotSeries
 from node.exits import ErrorId, UnavailableError, UsageError
-from node.objectstore.backends import ObjectStore
+from node.home.hanging import ask_disk
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
+from node.text.console import shell_word
 from node.wallet.passphrases import passphrase_finder, passphrase_of
 from node.wallet.vault import Secrets, WrongPassphraseError, needs_passphrase, open_vault, seal_vault
 
@@ -35,6 +38,8 @@ class OpenedSeries:
     """The vault file for the restored data directory, protected by the passphrase that opened the backup."""
     replaces: bytes | None = None
     """The vault file that is in the directory already, all of whose keys are among `secrets`."""
+    is_stored: bool = False
+    """Whether `vault` was read from the destination."""
 
 
 class SeveralBackupsError(UsageError):
@@ -100,11 +105,7 @@ def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[O
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
     find_passphrase = passphrase_finder(option, "the backup")
-    failure: Exception = UsageError(
-        f"no backup with a key vault was found at {store.title}: check the path and that its disk is mounted; "
-        "to open the backup of a node that had no passphrase, give its exported keys with --keys",
-        ErrorId.BACKUP_NOT_FOUND,
-    )
+    failure: Exception | None = None
     if wanted and not vault_names(store, wanted) and vault_names(store):
         raise UsageError(
             f"{store.title} has no key vault of a node whose ID starts with {wanted}: "
@@ -126,9 +127,24 @@ def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[O
                 error.error_id,
             )
         else:
-            yield OpenedSeries(SnapshotSeries.of(secrets), secrets, data)
+            yield OpenedSeries(SnapshotSeries.of(secrets), secrets, data, is_stored=True)
     if phrase is None:
-        raise failure
+        raise failure or _not_found(store)
+
+
+def _not_found(store: ObjectStore) -> UsageError:
+    """Return the error for a location without a vault. It may be the disk on which the web UI has made a folder."""
+    advice = (
+        "check the path and that its disk is mounted; "
+        "to open the backup of a node that had no passphrase, give its exported keys with --keys"
+    )
+    if isinstance(store, DirectoryObjectStore):
+        root = store.root
+        files = ask_disk(root, lambda: list(root.glob("*/keys/*")), list[Path]())
+        if folders := sorted({file.parent.parent for file in files if _NAME.fullmatch(f"keys/{file.name}")}):
+            options = " or ".join(f"--from {shell_word(folder)}" for folder in folders)
+            advice = f"the backup is in a folder there, so use {options}"
+    return UsageError(f"no backup with a key vault was found at {store.title}: {advice}", ErrorId.BACKUP_NOT_FOUND)
 
 
 def _fetch(store: ObjectStore, name: str) -> bytes | None:

@@ -84,8 +84,9 @@ def backup(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     reports = [_report_backup(home, console, run.result, run.warnings) for run in runs if run.result is not None]
     failures = {run.location: run.failure for run in runs if run.failure is not None}
-    for location, failure in failures.items():
-        console.warn(f"the backup to {location} failed: {failure}")
+    if reports or len(failures) > 1:  # a sole failure becomes the command's error
+        for location, failure in failures.items():
+            console.warn(f"the backup to {location} failed: {failure}")
     return report_all(console, [(NO if each["faults"] else DONE, each) for each in reports], failures, absent)
 
 

@@ -8,10 +8,12 @@ from typing import Final
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import DUPLICATE_IDENTITY
 from node.backup.checks.results import describe_check
+from node.backup.upkeep import BACKUP
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
 from node.commands.options import CommandParser, not_logged
 from node.commands.traffic_text import traffic_lines
 from node.exits import DONE, UNAVAILABLE, USAGE
+from node.files.failures import activity_for
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
 from node.health.finality import describe_finality, describe_newer_terms
@@ -364,8 +366,9 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
         yield "records    the store is out of date: run `lucid-node recover`"
     for damage in filter(None, (status["network_damage"], status["damage"])):
         yield f"damage     {damage}"
-    for message in status["failed_work"].values():
-        yield f"failed     {message}"
+    for activity, message in status["failed_work"].items():
+        if activity != activity_for("upkeep", BACKUP.name) or "backup.failed" not in status["backup_warnings"]:
+            yield f"failed     {message}"
     if status["keys_missing"]:
         yield f"keys       {KEYS_MISSING}"
     if status["unknown_files"]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+import trio
 from blake3 import blake3
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
@@ -15,22 +16,24 @@ from fastapi.responses import Response
 from node.backup.calls import BACKUPS, BackupsArguments
 from node.backup_destinations.connection import create_directory, probe_destination
 from node.backup_destinations.destination import is_bucket, location_of
-from node.backup_destinations.manage import add_destination, rename_destination, retire_destination
-from node.backup_destinations.registry import read_access
+from node.backup_destinations.manage import NAME_MAX, add_destination, rename_destination, retire_destination
+from node.backup_destinations.registry import key_at, read_access
 from node.backup_destinations.settings import connected_destinations, known_destinations, open_known
 from node.control.client import memory_file
 from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.settings_file import SettingsEdit
-from node.jobs.start_at_login import disable_login_start, enable_login_start
+from node.jobs.start_at_login import disable_login_start, enable_login_start, unlock_at_login
 from node.text.value_parsers import line
+from node.wallet.passphrases import open_typed, vault_bytes
 from node.web.auth import OPERATOR, Authenticated, Form
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
-from node.web.folders import picked_folder
+from node.web.folders import disk_label, picked_folder
 from node.web.forms.refusals import about_field, field_error
-from node.web.owner_check import check_owner
+from node.web.login import PASSPHRASE_CHECKS
+from node.web.owner_check import check_owner, confirms_with_passphrase
 from node.web.pages.i18n import translatable
 from node.web.rendering import see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
@@ -85,6 +88,14 @@ def _credentials_file(home: Home, url: str) -> Path:
     return file
 
 
+def _name(home: Home, sent: Mapping[str, str]) -> str:
+    """Return the typed name, or else the label of a new disk from the list, unless that is taken. Blocks."""
+    if (typed := sent["name"].strip()) or not sent["place"] or key_at(home.backups, sent["place"]):
+        return typed
+    label = " ".join(disk_label(Path(sent["place"]))[:NAME_MAX].split())
+    return "" if label.casefold() in {each.destination.name.casefold() for each in known_destinations(home)} else label
+
+
 def _test_and_add(home: Home, config: Config, shared: SettingsEdit, keys: bytes, name: str) -> None:
     """Add a destination if it works. Until then, the previous credentials stay in place. Blocks."""
     if not is_bucket(config.backup_to):
@@ -136,11 +147,17 @@ async def set_up_backups(request: Request, ask: DaemonClientDep, who: Authentica
     config, shared, keys = await ask.run_in_thread(_prepare, sent)
     add_log_details(request, changed=describe_changes({"backup_to": config.backup_to}))
     await check_owner(request, who, sent)
-    await ask.run_in_thread(_test_and_add, config, shared, keys, sent["name"].strip())
+    await ask.run_in_thread(_test_and_add, config, shared, keys, await ask.run_in_thread(_name, sent))
     with suppress(UsageError):  # a standalone node must restart to run tor, which the next page offers
         await ask(BACKUPS, BackupsArguments(do="backup"))
     if "at_login" in sent:
         await ask.run_in_thread(enable_login_start)
+    if "remember" in sent and confirms_with_passphrase(request, who):
+        add_log_details(request, remember="true")
+        await trio.to_thread.run_sync(
+            lambda: unlock_at_login(ask.home, open_typed(vault_bytes(ask.home), sent["vault"])[0]),
+            limiter=PASSPHRASE_CHECKS,
+        )
     return see_other("/backups")
 
 

@@ -195,7 +195,8 @@ async def finish_restore(request: Request, sent: Form) -> Response:
     """Start the restored node."""
     answer = {"yes": True, "no": False}.get(sent["replaces"])
     add_log_details(request, replaces_original=str(answer is True).lower())
+    remember = answer is not False and _remembers(request, sent)
     await trio.to_thread.run_sync(
-        lambda: _steps(request).finish_restore(replaces_original=answer, at_login="at_login" in sent)
+        lambda: _steps(request).finish_restore(replaces_original=answer, at_login="at_login" in sent, remember=remember)
     )
     return see_other("/setup")

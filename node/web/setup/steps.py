@@ -139,14 +139,14 @@ class SetupSteps:
             self.step = SetupStep.RESTORE
             raise failure
 
-    def finish_restore(self, *, replaces_original: bool | None, at_login: bool = False) -> None:
+    def finish_restore(self, *, replaces_original: bool | None, at_login: bool = False, remember: bool = False) -> None:
         """Start the daemon with the restored keys, if they are there. A declared trial does not start at login."""
         if self.restoration is not None and self.restoration.result is not None:
             if at_login and replaces_original is not False:
                 enable_login_start(self.home)
             with explain_os_errors(f"{self.home.backups} cannot be written"):
                 answer_trial(self.home.backups, replaces_original=replaces_original)
-            self.unlock(self.restoration.source.passphrase)
+            self.unlock(self.restoration.source.passphrase, remember=remember)
             self.restoration = None
 
     def _new_keys(self) -> tuple[bytes, Secrets]:

@@ -13,6 +13,8 @@ from node.alerts.findings import Finding
 from node.alerts.state import HealthState, store_health_state
 from node.backup_destinations.cache import mark_old_passphrase
 from node.backup_destinations.registry import load_receipts, save_receipt
+from node.cli import main
+from node.exits import UnavailableError
 from node.files.failures import clear_failure, report_failure
 from node.health.check_home import check_restore_test
 from node.health.verdict import STALE_MS, decide_verdict
@@ -119,6 +121,52 @@ def test_a_backup_does_not_hold_keys_that_have_no_passphrase(machine: Machine) -
     (receipt,) = load_receipts(machine.home.backups)
     save_receipt(machine.home.backups, replace(receipt, same_disk=False))
     assert machine.run("status").result["verdict"]["code"] == "drill.due"
+
+
+def test_the_remedy_asks_only_for_what_is_missing(machine: Machine, disk: Path, monkeypatch) -> None:
+    def remedy() -> str:
+        return decide_verdict(machine.home, NO_SESSIONS | {"unprotected": 1}, [], None).remedy
+
+    monkeypatch.setattr("node.home.disks.mounted_disks", list)
+    assert machine.run("backup", "add", disk, "--name", "Red").code == 0
+    assert remedy() == "Start Lucid: backups are made only while it is running."
+    with closing(HostLock(machine.home, UpkeepHost.LOGIN)) as host:
+        assert host.claim()
+        assert remedy().startswith("Lucid backs up automatically.")
+        disk.rename(disk.with_name("drawer"))
+        assert remedy() == "Connect a backup disk: Red."
+
+
+def test_a_failed_backup_is_reported_once(machine: Machine, disk: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.home.disks.mounted_disks", list)
+    monkeypatch.setattr("node.home.disks.is_same_disk", lambda *_: False)
+    for folder in (disk.with_name("blue"), disk):
+        assert machine.run("backup", "add", folder).code == 0
+    disk.with_name("blue").rename(disk.with_name("drawer"))
+    machine.record()
+    monkeypatch.setattr(
+        "node.objectstore.backends.DirectoryObjectStore.put", Mock(side_effect=UnavailableError("worn"))
+    )
+    machine.capsys.readouterr()
+    assert main(["--home", str(machine.path), "backup"]) != 0
+    assert machine.capsys.readouterr().err.count("worn") == 1
+    monkeypatch.setattr("node.health.status.upkeep_problems", lambda *_: {"upkeep.backup": "the backup failed: worn"})
+    assert printed(machine, "status").count("worn") == 1
+    assert home_page(machine).count(advice_for("backup.failed").sentence) == 1
+
+
+def test_a_restore_finds_its_folder_and_proves_the_keys(machine: Machine, disk: Path, monkeypatch) -> None:
+    (phrase := disk.with_name("phrase")).write_text("correct horse battery staple")
+    monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(phrase))
+    monkeypatch.setattr("node.home.disks.is_same_disk", lambda *_: False)
+    owner, restored = machine.at("owner"), machine.at("restored")
+    owner.run("init")
+    owner.record()
+    assert owner.run("backup", "add", disk / "Lucid backup").code == 0
+    refused = restored.run("backup", "restore", restored.path, "--from", disk)
+    assert refused.result["error"].endswith(f"--from '{disk}/Lucid backup'")
+    assert restored.run("backup", "restore", restored.path, "--from", disk / "Lucid backup").code == 0
+    assert [*check_restore_test(restored.home)] == []
 
 
 def test_a_volunteer_reads_about_storage(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:

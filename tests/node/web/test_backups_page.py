@@ -1,5 +1,6 @@
 """The backups page: its destinations, what it claims about them, and its actions."""
 
+import os
 import re
 from functools import partial
 from html import unescape
@@ -17,13 +18,16 @@ from node.backup_destinations.cache import mark_old_passphrase
 from node.backup_destinations.outcomes import BackupAccount, save_backup_status
 from node.backup_destinations.settings import connected_destinations
 from node.control.client import NoDaemonError
+from node.home.data_directory import Home
 from node.jobs.start_at_login import login_start
 from node.sessions.keys.key_api import PassphraseApi
-from node.web.folders import OfferedFolder
+from node.wallet.keyring import is_remembered
+from node.wallet.new_home import create_home
+from node.web.folders import OfferedFolder, backup_places
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.node.backup.machines import Machine, disk, flip_a_bit, machine
 from tests.node.web.backups_page import ann, page_of, recorded
-from tests.node.web.clients import Operator, signed_in
+from tests.node.web.clients import Operator, served, signed_in
 
 __all__ = ["ann", "disk", "machine", "recorded"]
 pytestmark = pytest.mark.component
@@ -59,7 +63,7 @@ async def test_disks_at_one_path_are_listed_tested_and_retired(ann: Operator, ma
     assert re.match("<Blue> Not connected Last backup .* Details .* Sessions 1 1 saved backup", blue)
     assert re.match("Red Connected .* passed .*Details .* Coverage 100 % read back in the last 30 days", red)
     assert ["unplug this disk" in card for card in (blue, red)] == [False, True]
-    failed = advice_for("backup.check_failed").sentence
+    failed = advice_for("backup.check_failed").sentence.removesuffix(".")
     assert failed not in await page_of(ann)
 
     for file in (*disk.glob("*/chunks/**/*"), *ann.home.chunks.rglob("*")):
@@ -67,7 +71,7 @@ async def test_disks_at_one_path_are_listed_tested_and_retired(ann: Operator, ma
             flip_a_bit(file)
     await run_sync(machine.run, "backup", "check", "--all")
     assert re.search("Last test .* : failed", (await cards(ann))[1])
-    assert failed in await page_of(ann)
+    assert (await page_of(ann)).count(failed) == 1
 
     assert (await ann.post("/settings/backups/retire", {"name": "Red", "code": ""}))[0] == 403
     await ann.post("/settings/backups/retire", {"name": "Red"})
@@ -103,6 +107,40 @@ async def test_unusable_disk_gets_a_remedy_and_cannot_be_chosen(ann: Operator, m
     page = await page_of(ann)
     assert re.search("(?s)New belongs to the administrator.*<code>sudo install -d</code>.*Old is read-only", page)
     assert not re.search('name="place"|No other disk is connected', page)
+
+
+def test_only_a_plugged_in_disk_is_reported_as_read_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    mounts = [Path("/media/ann/Old"), Path("/mnt/tools/python")]
+    monkeypatch.setattr("node.web.folders._disks", lambda: [(mount, 1) for mount in mounts])
+    with monkeypatch.context() as patch:
+        patch.setattr("os.statvfs", Mock(return_value=Mock(f_flag=os.ST_RDONLY)))
+        assert [(place.disk, place.is_read_only) for place in backup_places(tmp_path)] == [(mounts[0], True)]
+
+
+async def test_a_picked_disk_keeps_its_label_unless_that_is_taken(ann: Operator, tmp_path: Path, monkeypatch) -> None:
+    mounts = [tmp_path / "one" / "RED", tmp_path / "two" / "RED"]
+    monkeypatch.setattr("node.home.disks.mounted_disks", lambda: mounts)
+    for mount in mounts:
+        mount.mkdir(parents=True)
+        assert (await add(ann, mount, "", place=f"{mount}/Lucid backup"))[0] == 303
+    assert [card.partition(" Connected")[0] for card in await cards(ann)] == ["Disk 1", "RED"]
+
+
+async def test_the_first_backup_offers_the_keyring(tmp_path: Path, disk: Path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setenv("DISPLAY", ":7")
+    monkeypatch.setattr("node.wallet.secret_service.store_secret", Mock())
+    create_home(home := Home(tmp_path / "owner"), b"correct horse")
+    async with served(home.path) as (client, accounts, _):
+        await signed_in(client, accounts, "operator")
+        page = (await client.get("/backups")).text
+        assert 'name="remember"' in page
+        form = dict(re.findall(r'name="(csrf|version)" value="([^"]*)"', page))
+        form |= {"kind": "directory", "to": str(disk), "remember": "1"}
+        for typed, is_right in (("misremembered", False), ("correct horse", True)):
+            answer = await client.post("/settings/backups", data=form | {"vault": typed})
+            assert (answer.status_code == 303, is_remembered(home)) == (is_right, is_right)
+    assert login_start(home).command
 
 
 async def test_a_new_passphrase_opens_the_connected_disk_at_once(ann: Operator, machine: Machine, disk: Path) -> None:
@@ -169,4 +207,4 @@ async def test_pages_name_an_old_passphrase_and_failed_work(
         monkeypatch.setattr(f"{module}.ask", Mock(side_effect=NoDaemonError("stopped")))
     monkeypatch.setattr("node.web.pages.overview.check_daemon", lambda _home: iter(()))
     page = (await ann.client.get("/")).text
-    assert re.search('(?s)has free space.*href="/backups">Open Backups', page), page.partition("<main")[2]
+    assert re.search('(?s)may be full.*href="/backups">Open Backups', page), page.partition("<main")[2]

@@ -201,10 +201,12 @@ async def test_backup_is_found_and_restored(before: str, home: Home, tmp_path: P
             assert "There is no backup in this place" in (await _restore(person, to=str(disk))).text
         assert "2 sessions are back" in (await _restore(person, place=str(backup))).text
         assert daemon.started == []
-        assert 'name="at_login" value="1" checked' in (await person.get("/setup")).text
-        answers = {"nothing": {"at_login": "1"}, "settings": {"at_login": "1", "replaces": "no"}}
+        assert re.search('(?s)name="at_login" value="1" checked.*name="remember"', (await person.get("/setup")).text)
+        monkeypatch.setattr("node.wallet.secret_service.store_secret", Mock())
+        ticked = {"at_login": "1", "remember": "1"}
+        answers = {"nothing": ticked, "settings": ticked | {"replaces": "no"}}
         await person.post("/setup/restore/finish", data=answers.get(before))
-    assert bool(login_start(home).command) == (before == "nothing")
+    assert bool(login_start(home).command) == home.keyring.exists() == (before == "nothing")
     assert daemon.started == [PHRASE.encode()]
     assert (home.config().backup_to, home.config().web_listen) == (str(backup), "127.0.0.1:8080")
     assert (await typed(home.path, "verify", "last"))["valid"]
