@@ -276,6 +276,7 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         "backup.failed": Advice("The last backup failed.", _CHECK_BACKUP_DISK, "/backups", at_risk=True),
         "backup.check_failed": Advice(
             "The last test found a fault in a backup.",
+            "If it has recordings that your library lacks, add them first. "
             "Back up there again, then repeat the test. If it fails again, replace the disk.",
             "/backups",
             at_risk=True,
@@ -304,8 +305,8 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "backup.more_sessions": Advice(
             "A backup disk has recordings that are missing from this computer.",
-            "Add them to your library from that disk.",
-            "/backups/restore",
+            "Add them to your library from that disk. If Lucid refuses, it says how to restore them separately.",
+            "/backups",
             at_risk=True,
         ),
         "backup.same_disk": Advice(
