@@ -276,8 +276,8 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         "backup.failed": Advice("The last backup failed.", _CHECK_BACKUP_DISK, "/backups", at_risk=True),
         "backup.check_failed": Advice(
             "The last test found a fault in a backup.",
-            "If it has recordings that your library lacks, add them first. "
-            "Back up there again, then repeat the test. If it fails again, replace the disk.",
+            "Back up there again, then repeat the test. If it fails again, follow the details. "
+            "Replace the disk only if they name damage.",
             "/backups",
             at_risk=True,
         ),

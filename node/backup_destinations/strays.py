@@ -53,10 +53,11 @@ class StraySearch:
 
     @property
     def remedy(self) -> str:
-        """The quoted command that removes the first strays, or an empty string if there are none."""
+        """The quoted command that removes the first strays, with a warning, or an empty string if there are none."""
         named = self.strays[:NAMED_MAX]
         is_own = all(os.access(path, os.R_OK) and os.access(path.parent, os.W_OK) for path in named)
-        return f"`{'' if is_own else 'sudo '}rm -r {' '.join(map(_shell_path, named))}`" if named else ""
+        command = f"{'' if is_own else 'sudo '}rm -r {' '.join(map(_shell_path, named))}"
+        return f"`{command}` (after saving any files of your own among these)" if named else ""
 
     def _on_disk(self, look: Callable[[Path], list[Path]], path: Path) -> list[Path]:
         return call_disk(self._root, partial(look, path), TRANSFER_S)

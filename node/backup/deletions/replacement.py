@@ -5,8 +5,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Final
 
 from consensus.ids import SessionId
+from node.alerts import Alert, queue_alert
 from node.backup.deletions.provisional import add_provisional, list_provisional
 from node.backup.deletions.tombstones import StoredTombstones
 from node.backup.storage.inventory import read_origin
@@ -31,6 +33,11 @@ from node.sessions.deletions.queries import read_deleted
 from node.text.console import format_count
 from node.wallet.passphrases import public_node_id
 from node.wallet.vault import Secrets
+
+ORIGINAL_IS_BACK: Final = (
+    "the computer that this one was restored from is in use again, and its backups put back what you deleted here: "
+    "stop using one of the two, or give each its own backup disk"
+)
 
 
 def assume_replacement(home: Home, secrets: Secrets, stores: Iterable[ObjectStore]) -> str:
@@ -75,6 +82,7 @@ def review_replacement(secrets: Secrets, known: DestinationCache, catalog: Snaps
     if restore.withheld is not None:
         with explain_os_errors(f"{known.state} cannot be written"):
             save_unanswered(known.state, replace(restore, withheld=None))
+        queue_alert(Home(known.state.parent), Alert("BackupReplaced", ORIGINAL_IS_BACK))
     return True
 
 

@@ -17,7 +17,7 @@ from consensus.records import pack
 from node.backup.deletions.eraser import DestinationEraser, keep_reserve
 from node.backup.deletions.old_versions import note_versioning
 from node.backup.deletions.prune import Pruner, compare_all, prune_without_snapshot, select_retained
-from node.backup.deletions.replacement import mark_replacement
+from node.backup.deletions.replacement import ORIGINAL_IS_BACK, mark_replacement
 from node.backup.last_run import describe_deleted_elsewhere
 from node.backup.options import BackupOptions, includes_recordings
 from node.backup.restores.findings import save_missing_sessions
@@ -46,7 +46,7 @@ from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.exits import CommandError, reason
 from node.home.layout import RecordPaths
-from node.home.trial_restore import TRIAL_NOTICE, is_trial, may_erase_backups
+from node.home.trial_restore import TRIAL_NOTICE, is_assumed_replacement, is_trial, may_erase_backups
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.objectstore.versions import UNTIL_EXPIRED
@@ -225,7 +225,10 @@ def back_up(
             """Back up. On a full destination, free what can be freed before raising the error."""
             eraser = new_eraser()
             check_may_back_up(eraser, known)
+            was_replacement = is_assumed_replacement(paths.state)
             origin = review_origin(secrets, eraser, known)
+            if was_replacement and origin.is_trial:
+                warnings.append(ORIGINAL_IS_BACK)
             warnings.extend(notice for notice in notice_replacement(eraser, known) if notice not in warnings)
             may_erase, has_network = may_erase_backups(paths.state), source.sessions.network_file.exists()
             run = _Run(

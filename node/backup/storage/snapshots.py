@@ -135,12 +135,17 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
                     choice = RestoreChoice(fuller, warnings=[warning])
                     coverage = its_coverage
                     others = []
-        choice.faults.extend(
-            f"{other.title} has {format_count(count, 'more session')}: run `lucid-node backup add-sessions` for this "
-            "destination, or restore it into another directory with "
-            f"`lucid-node backup restore DIR --snapshot {snapshot_id(other.name)}`"
-            for other, count in others
-        )
+        for other, count in others:
+            remedy = "run `lucid-node backup add-sessions` for this destination"
+            if other == snapshots[0] != first:
+                remedy = (
+                    "a restored copy and its original both back up here. If the original is no longer in use, "
+                    "run `lucid-node backup replace-original` in the copy and back up again"
+                )
+            choice.faults.append(
+                f"{other.title} has {format_count(count, 'more session')}: {remedy}, or restore it into another "
+                f"directory with `lucid-node backup restore DIR --snapshot {snapshot_id(other.name)}`"
+            )
         choice.faults.extend(_lost_with_damaged(catalog, coverage))
     if store.names(catalog.series[0].rotated):
         choice.faults.append(

@@ -105,6 +105,8 @@ def test_script_without_an_answer_carries_on(machine: Machine, trial: Machine, s
     assert "acted as its replacement" in original.backup(mode).stderr
     assert "backup.replaced" in protection_status(original.home)["backup_warnings"]
     assert original.restore("third")[1].plays(session)
+    assert ["is in use again" in trial.backup(mode).stderr for _ in range(2)] == [True, False]
+    assert sum("is in use again" in each.alert.says for each in load_alerts(trial.home, "json")) == 1
 
 
 def test_implied_answer_keeps_earlier_deletions(machine: Machine, trial: Machine, session: str, disk: Path) -> None:
