@@ -138,7 +138,7 @@ groups:
           summary: "{{ $labels.node }}: a restored copy has acted as this node's replacement"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: RestoreUndecided
-        expr: max without (code) (lucid_finding{code=~"backup[.]trial_undecided"}) > 0
+        expr: max without (code) (lucid_finding{code=~"backup[.]diverged|backup[.]trial_undecided"}) > 0
         for: 60m
         keep_firing_for: 15m
         labels:

@@ -297,6 +297,13 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "Until then, sessions that you deleted can remain in backups.",
             "/backups/restore",
         ),
+        "backup.diverged": Advice(
+            "This computer and the one that it was restored from back up to the same place.",
+            "Give this computer a disk of its own, or stop using the old one and say so. "
+            "Until then, a restore leaves out your new recordings.",
+            "/backups/restore",
+            at_risk=True,
+        ),
         "backup.replaced": Advice(
             "A restored copy of this computer has acted as its replacement on a backup disk.",
             "Stop using one of the two, or give the copy its own disk. "

@@ -90,7 +90,7 @@ RULES: Final = (
         "RestoreUndecided",
         Severity.WARNING,
         "say whether this restore replaces the original",
-        ("backup.trial_undecided",),
+        ("backup.diverged", "backup.trial_undecided"),
         HOUR_MS,
     ),
     AlertRule(

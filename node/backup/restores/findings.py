@@ -28,6 +28,8 @@ if TYPE_CHECKING:  # it loads trio, which `status` does without
 _REPLACED: Final = "replaced"
 """The note with the time at which a backup last found another directory's provisional lists, and their names."""
 _REPLACED_SHOWN_MS: Final = 7 * DAY_MS
+_DIVERGED: Final = "diverged"
+"""The note that is not empty if the last backup found the original in use, with sessions that this copy deleted."""
 _MORE_SESSIONS: Final = "more-sessions"
 """The note with a snapshot's name and a number for each snapshot that has sessions that the library lacks."""
 
@@ -50,6 +52,13 @@ def restore_findings(home: Home, deleted: Collection[SessionId]) -> Iterator[Fin
         noticed = "".join(_read_note(state, destination.key, _REPLACED)[:1])
         if noticed.isdecimal() and wall_ms() - int(noticed) < _REPLACED_SHOWN_MS:
             yield Finding("backup.replaced", _describe_replaced(destination.label), destination=destination.name)
+        if is_trial(state) and _read_note(state, destination.key, _DIVERGED):
+            yield Finding(
+                "backup.diverged",
+                f"the original also backs up to {destination.label}, and a restore would take its snapshot, without "
+                f"your new sessions: use another destination, or stop using the original and run {REPLACE_COMMAND}",
+                destination=destination.name,
+            )
         if count := count_missing_sessions(state, destination.key):
             yield Finding(
                 "backup.more_sessions",
@@ -73,6 +82,11 @@ def _describe_replaced(label: str) -> str:
         f"a restored copy of this data directory has acted as its replacement at {label}, and each backup puts back "
         "the sessions that the copy erased: stop using one of the two, or give the copy a destination of its own"
     )
+
+
+def save_divergence(known: "DestinationCache", *, has_diverged: bool) -> None:
+    """Record whether a restore from this destination would prefer the original's snapshots to this copy's."""
+    known.save_note(_DIVERGED, [_DIVERGED] if has_diverged else [])
 
 
 def count_missing_sessions(state: Path, key: str) -> int:

@@ -7,7 +7,7 @@ from consensus.ids import SessionId
 from node.backup.deletions.eraser import DestinationEraser
 from node.backup.deletions.provisional import list_provisional
 from node.backup.deletions.replacement import find_local_original, review_replacement
-from node.backup.restores.findings import report_replaced
+from node.backup.restores.findings import report_replaced, save_divergence
 from node.backup.storage.inventory import Origin
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.paths import BackupPaths
@@ -60,6 +60,7 @@ def review_origin(secrets: Secrets, eraser: DestinationEraser, known: Destinatio
         withheld = frozenset(eraser.deleted() - eraser.stored.tombstones.keys())
         if (receipt := load_receipt(state, known.key)) is not None:  # the original puts back what was erased
             expect_sessions(state, receipt, withheld)
+    save_divergence(known, has_diverged=bool(withheld))
     restore = load_unanswered(state)
     restored = 0 if restore is None else max(1, restore.at)
     return Origin(os.uname().nodename, is_trial(state), bool(withheld), restored, str(state.parent.resolve()))

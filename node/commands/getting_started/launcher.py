@@ -228,7 +228,13 @@ def define_open(parser: CommandParser) -> None:
             "lucid-node open --at-login",
         ],
     )
-    parser.add_argument("page", metavar="PAGE", nargs="?", default="/", help="the page to show, such as /backups")
+    parser.add_argument(
+        "page",
+        metavar="PAGE",
+        nargs="?",
+        default="/",
+        help="the page to show, such as /backups (default: the home page)",
+    )
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument(
         "--no-browser",

@@ -107,6 +107,13 @@ def test_script_without_an_answer_carries_on(machine: Machine, trial: Machine, s
     assert original.restore("third")[1].plays(session)
     assert ["is in use again" in trial.backup(mode).stderr for _ in range(2)] == [True, False]
     assert sum("is in use again" in each.alert.says for each in load_alerts(trial.home, "json")) == 1
+    assert not trial.restore("fourth")[1].plays(later)
+    assert "backup.diverged" in protection_status(trial.home)["backup_warnings"]
+    assert trial.run("backup", "replace-original", "--yes").code == 0
+    assert trial.backup(mode).code == 0
+    assert "backup.diverged" not in protection_status(trial.home)["backup_warnings"]
+    outcome, restored = trial.restore("fifth")
+    assert (outcome.code, restored.plays(later)) == (0, True)
 
 
 def test_implied_answer_keeps_earlier_deletions(machine: Machine, trial: Machine, session: str, disk: Path) -> None:
