@@ -69,17 +69,21 @@ async def until(tor: Tor, holds: Callable[[TorStatus], bool]) -> TorStatus:
     return status
 
 
-async def wait_for_echo(tor: Tor, onion: Onion) -> None:
-    """Dial until the onion service echoes, retrying as any caller must."""
+async def reach(tor: Tor, onion: Onion) -> trio.abc.Stream:
+    """Dial, retrying as any caller must: `serve` does not wait for slow HSDirs, and the client may ask one of them."""
     with trio.fail_after(PATIENCE_S):
         while True:
             try:
-                async with await tor.dial(onion, 80, secrets.token_hex(8)) as stream:
-                    assert await echoed(stream) == b"hello"
-                    return
+                return await tor.dial(onion, 80, secrets.token_hex(8))
             except DialFailedError as failed:
                 if not failed.retry:
                     raise
+
+
+async def wait_for_echo(tor: Tor, onion: Onion) -> None:
+    with trio.fail_after(PATIENCE_S):
+        async with await reach(tor, onion) as stream:
+            assert await echoed(stream) == b"hello"
 
 
 async def pid_of(folder: Path) -> int:
@@ -142,7 +146,7 @@ async def test_onion_is_reachable_again_after_silent_network_change(
         peer(private_tor, limits) as client,
     ):
         onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: target}))
-        async with await client.dial(onion, 80, "a") as stream:
+        async with await reach(client, onion) as stream:
             assert await echoed(stream) == b"hello"
             way.leave()
             await wait_for_echo(client, onion)
@@ -169,7 +173,7 @@ async def test_byte_count_shows_relay_traffic_as_on_the_public_network(private_t
     ):
         onion = await server.serve(OnionService(secrets.token_bytes(32), {80: target}))
         await until(tor, lambda status: status.state is TorState.UP)
-        async with open_control(folder / "control") as control, await tor.dial(onion, 80, "a") as stream:
+        async with open_control(folder / "control") as control, await reach(tor, onion) as stream:
 
             async def hears_relay() -> bool:
                 before = heart._heard

@@ -125,7 +125,7 @@ async def test_closing_a_temporary_services_circuits_leaves_it_reachable_and_spa
             lasting = await server.serve(OnionService(secrets.token_bytes(32), {80: target}))
             temporary = await server.serve(OnionService(secrets.token_bytes(32), {80: target}, is_temporary=True))
             dial_as_browser = partial(dial_onion, private_tor.socks[1], temporary, 80, "one identity")
-            async with await client.dial(lasting, 80, "peer") as spared, await dial_as_browser() as closed:
+            async with await dial_with_retry(client, lasting, "peer") as spared, await dial_as_browser() as closed:
                 for onion in (lasting, temporary):
                     await server.close_circuits(onion)
                 assert not await closed.receive_some()
