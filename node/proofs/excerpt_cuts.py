@@ -113,10 +113,11 @@ class StreamCuts:
 
     def enclosing(self, since: int, until: int) -> tuple[int, int] | None:
         """Return the nearest cut points around a period, if the adjacent chunks have them."""
-        for reach in (0, _KEYFRAME_WAIT_MS):
-            points = [*self._points(since - reach, until + reach)]
-            starts = [point.at for point in points if point.kind is _Kind.START and point.at <= since]
-            ends = [point.at for point in points if point.kind is _Kind.END and point.at >= until]
+        starts, ends = list[int](), list[int]()
+        for reach in range(0, _KEYFRAME_WAIT_MS + 1, INTERVAL_MS[self._stream]):  # so that few chunks are decrypted
+            points = [*self._points(since if starts else since - reach, until if ends else until + reach)]
+            starts += [point.at for point in points if point.kind is _Kind.START and point.at <= since]
+            ends += [point.at for point in points if point.kind is _Kind.END and point.at >= until]
             if starts and ends:
                 return max(starts), min(ends)
         return None

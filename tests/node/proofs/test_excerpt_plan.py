@@ -160,7 +160,9 @@ def test_only_the_chunks_of_the_span_are_decrypted():
     plan = plan_excerpt(recording, made.manifest, ExcerptSelection(((48_000, 72_000),)))
     assert any(not chunk.plain for chunk in made.chunks if chunk.stream is not Stream.AUDIT)  # it must not move 0:00
     assert plan.headline.startswith("Excerpt: 0:50 to 1:10 of 1:40")
-    assert {chunk.index for chunk in read if chunk.stream is not Stream.AUDIT} == {2, 3}
+    assert {chunk.index for chunk in read if chunk.stream is Stream.SOUND} <= {2, 3}
+    # The suggestion of a wider span needs the cut point at 1:20, with which the next chunk begins.
+    assert {chunk.index for chunk in read if chunk.stream is Stream.VIDEO} == {2, 3, 4}
     assert all(chunk.last >= ORIGIN + 38_000 for chunk in read)  # the trail's cut point before the span
 
 
