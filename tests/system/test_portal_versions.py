@@ -144,7 +144,7 @@ async def test_session_waits_for_the_monitor_that_the_owner_named(version: str, 
         async with user.portal(is_shared=True, monitor="2") as portal:
             await desktop.owner.switch(1, on=False)
             portal.interrupt("frozen")
-            await until(portal, lambda: "Meta-1 is" in portal.interruption or portal.ended.is_set())
+            await until(portal, lambda: "switched off: Meta-1" in portal.interruption or portal.ended.is_set())
             assert (portal.ended.is_set(), len(dialogs)) == (False, 1)
             await desktop.owner.switch(1, on=True)
             await until(portal, lambda: portal.generation == 2)
