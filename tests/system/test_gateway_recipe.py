@@ -111,7 +111,8 @@ class Gateway:
             shown = await visitor.run("xwininfo", "-root", "-tree") + repr(visitor.guest.seen)
         assert self.connections == logons
         verdict = await verified(self.home, visitor.guest.session)
-        assert f"only the application “{program}”" in verdict
+        assert "this desktop offered only one application" in verdict
+        assert f"“{program}”" not in verdict
         listed = json.dumps([await typed(self.home.path, "access"), alerts(self.home), logged(self.home)])
         assert SECRET not in shown + verdict + listed
         assert SECRET.encode() not in self.home.access.read_bytes()
