@@ -14,6 +14,7 @@ messages = st.lists(
         st.integers(0, 2**63 - 1),
         st.binary(max_size=40),
         st.integers(0, 7).map(Flag),
+        detail=st.just(b""),  # a detail travels as a message of its own
     ),
     max_size=5,
 )
