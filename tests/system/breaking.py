@@ -1,4 +1,4 @@
-"""Disk faults and packet loss, confined to a test's own namespaces.
+"""Disk faults, packet loss and cut connections, confined to a test's own namespaces.
 
 `within_namespaces` wraps a command so that it runs in them. They have only a loopback interface, and their mounts
 vanish with the last process.
@@ -46,6 +46,21 @@ def lossy(percent: int) -> Iterator[None]:
         yield
     finally:
         subprocess.run(["nft", "delete", "table", "inet", "chaos"], check=True)
+
+
+def cut_connections(pids: Sequence[int]) -> None:
+    """Destroy the TCP connections of some stopped processes. Their listeners remain."""
+
+    def connections() -> list[tuple[str, str]]:
+        command = ["ss", "--no-header", "--numeric", "--tcp", "--processes", "state", "established"]
+        lines = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
+        rows = [line.split() for line in lines if any(f"pid={pid}," in line for pid in pids)]
+        return [(row[2], row[3]) for row in rows]
+
+    for local, remote in connections():
+        subprocess.run(["ss", "--kill", "--tcp", "src", local, "dst", remote], capture_output=True, check=True)
+    if remaining := connections():
+        raise RuntimeError(f"{remaining} could not be cut: use a kernel with CONFIG_INET_DIAG_DESTROY")
 
 
 class NodeDisk:

@@ -7,7 +7,8 @@ of each fault. The run has its own namespaces, so the disk and packet faults aff
 can share a machine. Each node has a second disk for replicas, which goes missing, turns read-only or fills up. Bits are
 flipped and pages zeroed in replicas and databases. A daemon that crashes on them is restarted, as by systemd.
 
-Finality must continue while any one node is away. Afterwards, no sealed data may be lost; every session must verify,
+Finality must continue while any one node is away. A node that wakes from a suspension must be listed in the directory,
+vote and hold its replicas, without a command. At the end, no sealed data may be lost; every session must verify,
 have three replicas and be final on the chain; all nodes must vote on one finalised chain that still advances; no
 transfer may have been made twice; and the LUCID supply must equal the slot rewards. The replica files must be intact,
 and those of a confirmed deletion gone.
@@ -28,8 +29,8 @@ import tempfile
 import time
 import traceback
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import AsyncExitStack, contextmanager, redirect_stdout, suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, redirect_stdout
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -49,10 +50,11 @@ from node.testbed.tor_network import NoTorNetworkError, TorNetwork, TorNode, tor
 from node.wallet.vault import open_vault
 from pipeline.child import Child
 from tests.reservations import free_port
-from tests.system.breaking import NodeDisk, RemovableDisk, lossy, namespace_error, within_namespaces
+from tests.system.breaking import NodeDisk, RemovableDisk, cut_connections, lossy, namespace_error, within_namespaces
 from tests.system.disk_faults import RECORDED_BYTES, DiskFaults
 from tests.system.exchanges import ROOT, CheckedDaemon, Releases
-from tests.system.homes import Homes, Reply
+from tests.system.homes import Homes
+from tests.system.machine_clocks import MachineClocks, frozen, signal_all
 from tests.system.promises import PATIENCE_S, Guarantees, run_patiently
 from tests.system.waiting import awaited
 
@@ -76,19 +78,6 @@ CRASHES: Final = (-signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT, -signal.SIGF
 ENCLOSED: Final = "--enclosed"
 KEPT: Final = ROOT / ".run" / "chaos"
 """Where the data directories of failed runs are kept, in one directory for each seed."""
-CLOCK: Final = """
-import time
-from pathlib import Path
-def set_by(of, unit, file=Path({file!r})):
-    def told():
-        try:
-            return of() + int(file.read_text() or 0) * unit
-        except (OSError, ValueError):
-            return of()
-    return told
-time.time, time.time_ns = set_by(time.time, 1), set_by(time.time_ns, 10**9)
-"""
-"""A sitecustomize module that shifts the clock of a node's Python processes by the seconds given in a file."""
 
 
 class Chaos:
@@ -99,6 +88,8 @@ class Chaos:
     ) -> None:
         self.homes, self._seed, self._until, self._relays = homes, seed, until, relays
         self.draw = random.Random(seed)
+        self._is_enclosed = enclosed
+        self._clocks = [MachineClocks(homes.folder / f"clock{number}") for number in range(NODES)]
         self._disks = dict[int, NodeDisk]()
         self.running: dict[int, Child] = {}
         self.promises = Guarantees(homes, range(NODES), report)
@@ -128,7 +119,7 @@ class Chaos:
 
     async def begin(self, *timing: str) -> None:
         """Create and start all nodes, and admit them as voters."""
-        if "disk full" in self.faults:
+        if self._is_enclosed:
             for number in range(NODES):
                 self._disks[number] = NodeDisk(self.homes.path(number))
                 self._until.callback(self._disks[number].remove)
@@ -147,9 +138,6 @@ class Chaos:
             (self.homes.path(number) / "log").symlink_to(
                 self.homes.folder / f"log{number}"
             )  # so that a full disk loses no log lines
-            folder = self.homes.folder / f"clock{number}"
-            folder.mkdir()
-            (folder / "sitecustomize.py").write_text(CLOCK.format(file=str(folder / "seconds")))
             await self._start(number)
         await self.homes.met(range(NODES))
         others = [(await self.homes.until(number, bool))[-1]["node"] for number in range(NODES) if number != FOUNDER]
@@ -187,13 +175,10 @@ class Chaos:
                     report(f"node {number} crashed with {signal.Signals(-code).name}")
                     await self._start(number)
 
-    def _clock(self, number: int) -> list[str]:
-        return ["env", f"PYTHONPATH={self.homes.folder / f'clock{number}'}"]
-
     async def _start(self, number: int) -> None:
         async with self._starting:
             if number not in self.running or self.running[number].process.poll() is not None:
-                daemon = self.homes.daemon(number, self._clock(number))
+                daemon = self.homes.daemon(number, self._clocks[number].prefix)
                 self.running[number] = await self._until.enter_async_context(daemon)
 
     async def fault(self, count: int) -> None:
@@ -225,8 +210,8 @@ class Chaos:
         with tempfile.NamedTemporaryFile(dir=self.homes.folder) as source:
             source.write(os.urandom(RECORDED_BYTES))
             source.flush()
-            words = [*self._clock(number), *command(self.homes.path(number), ("record", "--input", source.name))]
-            done = await run_patiently(words, report)
+            words = command(self.homes.path(number), ("record", "--input", source.name))
+            done = await run_patiently([*self._clocks[number].prefix, *words], report)
         text = done.stderr.decode()
         assert done.returncode == DONE or (done.returncode == UNAVAILABLE and not has_room), f"node {number}: {text}"
         if done.returncode == DONE:
@@ -302,9 +287,29 @@ class Chaos:
         return [self.running[number].pid, *children(self.running[number].pid)]
 
     async def _asleep(self, number: int) -> None:
-        """Suspend a node and its tor, as a closed laptop lid does, while the others finalise without it."""
-        with frozen(self._processes(number)):
+        """Suspend a node and its tor, as a closed laptop lid does, while another node records.
+
+        Every other suspension, on average, lasts until the node is no longer a voter. It wakes with dead connections,
+        and must be listed, vote and hold its replicas again without a command.
+        """
+        other = self.draw.choice([one for one in range(NODES) if one != number])
+        is_long = self.draw.random() < 0.5
+        replicated = await self.promises.replicated_sessions()
+        known = len(self.promises.sealed)
+        pids = self._processes(number)
+        with self._clocks[number].suspended(pids):
+            await self.record(other)
             await self.promises.finalised_without(number)
+            if is_long:
+                await self._voter_removed(other)
+            if self._is_enclosed:
+                cut_connections(pids)
+        report(f"node {number} wakes{', no longer a voter' if is_long else ''}")
+        await self.promises.agreed()
+        await self.promises.all_listed()
+        await self.promises.all_voting()
+        unreplicated = await self.promises.await_replicas([*replicated, *self.promises.sealed[known:]])
+        assert not unreplicated, unreplicated
 
     async def _switched_off(self, number: int) -> None:
         """Stop a node, and restart another, which must find the rest and finalise with them.
@@ -315,15 +320,14 @@ class Chaos:
         await self._stop(number)
         await self.restart(other)
         await self.promises.finalised_without(number)
-
-        def is_removed(status: Reply) -> bool:
-            return bool(status["chain"]["voters"] < NODES)
-
         if number == FOUNDER:
-            await self.homes.until(other, is_removed)
+            await self._voter_removed(other)
         await self._start(number)
         await self.promises.agreed()
         await self.promises.all_voting()
+
+    async def _voter_removed(self, witness: int) -> None:
+        await self.homes.until(witness, lambda status: status["chain"]["voters"] < NODES)
 
     async def _restart_after_exit(self, number: int) -> None:
         await self.running[number].wait()
@@ -369,10 +373,9 @@ class Chaos:
         await trio.sleep(self.draw.uniform(1, 8))
 
     async def _clock_set(self, number: int) -> None:
-        file = self.homes.folder / f"clock{number}" / "seconds"
-        file.write_text(str(self.draw.choice([-3_600, -40, -3, 3, 40, 3_600])))
+        self._clocks[number].set_wrong_by(self.draw.choice([-3_600, -40, -3, 3, 40, 3_600]))
         await self.lasts()
-        file.unlink()
+        self._clocks[number].set_wrong_by(0)
 
     async def _packets_lost(self, _number: int) -> None:
         """Drop a share of the packets between all nodes."""
@@ -402,23 +405,6 @@ class Chaos:
 def children(pid: int) -> list[int]:
     """Return the PIDs of a process's children."""
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-
-
-def signal_all(pids: Sequence[int], how: signal.Signals) -> None:
-    """Send a signal to those of the processes that still exist."""
-    for pid in pids:
-        with suppress(ProcessLookupError):
-            os.kill(pid, how)
-
-
-@contextmanager
-def frozen(pids: Sequence[int]) -> Iterator[None]:
-    """Stop some processes for the duration of the block."""
-    signal_all(pids, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        signal_all(pids, signal.SIGCONT)
 
 
 def causes(error: BaseException) -> list[BaseException]:
@@ -542,7 +528,7 @@ def main() -> int:
             words = [sys.executable, "-P", "-m", "tests.system.chaos", ENCLOSED, f"{args.minutes}", f"{args.seed}"]
             words += [] if args.loopback is None else ["--loopback", f"{args.loopback}"]
             os.execvp("unshare", within_namespaces([*words, "--only", args.only]))
-        report(f"skipping packet loss and disk faults, because namespaces are unavailable: {why}")
+        report(f"skipping packet loss, cut connections and disk faults, because namespaces are unavailable: {why}")
     if args.loopback is None:
         report(f"{args.minutes:g} minutes of faults, seed {args.seed}")
         broken = trio.run(partial(over_tor, args.seed, args.minutes, enclosed=args.enclosed, only=args.only))

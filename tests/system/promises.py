@@ -107,6 +107,11 @@ class Guarantees:
         for number in self._nodes:
             await self.homes.until(number, is_voting)
 
+    async def all_listed(self) -> None:
+        """Wait until every node finds all the others in the directory, offering storage."""
+        for number in self._nodes:
+            await self.homes.until(number, lambda status: status["holders"] == len(self._nodes))
+
     async def finalised_without(self, absent: int) -> None:
         """Wait until the other nodes have finalised an epoch that starts after this call."""
         others = [number for number in self._nodes if number != absent]
@@ -119,10 +124,11 @@ class Guarantees:
         return {
             "pending transfers": self._retry_transfers,
             "voters": self.all_voting,
+            "directory": self.all_listed,
             "finality": lambda: self.agreed(3),
             "sessions": self._verified,
             "stored chunks": self._scrubbed,
-            "replicas": self._replicated,
+            "replicas": lambda: self.await_replicas(self.sealed),
             "one history": self._histories,
             "expulsions": self._expelled,
             "rewards": self._paid,
@@ -169,17 +175,28 @@ class Guarantees:
             if not (verdict["valid"] and verdict["complete"] and verdict["anchored"] == "final"):
                 broken.append(f"{session} of node {number}: {verdict['faults'] or verdict['anchored_why']}")
 
-    async def _replicated(self) -> list[str]:
-        """Return an error for each session that is not replicated."""
+    async def _session_rows(self) -> dict[str, Reply]:
+        rows = [row for number in self._nodes for row in (await self._asked(number, "sessions", {}))["sessions"]]
+        return {row["session"]: row for row in rows}
+
+    async def replicated_sessions(self) -> list[tuple[int, str]]:
+        """Return those of the sealed sessions that are replicated now."""
+        sealed = self.sealed.copy()
+        known = await self._session_rows()
+        return [(number, one) for number, one in sealed if known.get(one, {}).get("state") == "replicated"]
+
+    async def await_replicas(self, sessions: Sequence[tuple[int, str]]) -> list[str]:
+        """Wait until some sessions are replicated, and return an error for each that is not by the deadline."""
         ends = trio.current_time() + PATIENCE_S
         while True:
-            rows = [row for number in self._nodes for row in (await self._asked(number, "sessions", {}))["sessions"]]
-            known = {row["session"]: row for row in rows}
-            unreplicated = [(number, one) for number, one in self.sealed if known[one]["state"] != "replicated"]
+            known = await self._session_rows()
+            unreplicated = [
+                (number, one) for number, one in sessions if known.get(one, {}).get("state") != "replicated"
+            ]
             if not unreplicated or trio.current_time() > ends:
-                return [f"a session of node {number} is not replicated: {known[one]}" for number, one in unreplicated]
+                return [f"{one} of node {number} is not replicated: {known.get(one)}" for number, one in unreplicated]
             self._report(f"{len(unreplicated)} sessions are not replicated yet")
-            await trio.sleep(min(20, len(unreplicated)))
+            await trio.sleep(min(20, 4 + len(unreplicated)))
 
     async def _transferred(self) -> list[str]:
         """Return an error for each transfer made twice, or never although its sender remembers it."""

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.node.recorders import Recorder
-from tests.system.chaos import CLOCK
 from tests.system.homes import Homes, typed
+from tests.system.machine_clocks import MachineClocks
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
@@ -21,22 +21,21 @@ YEAR_S = 365 * 24 * HOUR_S
 async def test_founder_with_a_wrong_clock_is_blamed_and_recovers(tmp_path: Path, steps: tuple[int, ...]) -> None:
     homes = Homes(tmp_path)
     homes.make([0, 1, 2], "slot_s=1", "rank_ms=100", "vote_ms=601", "hour_slots=4", "era_hours=3")
-    seconds = tmp_path / "seconds"
-    (tmp_path / "sitecustomize.py").write_text(CLOCK.format(file=str(seconds)))
+    clocks = MachineClocks(tmp_path / "clocks")
     async with AsyncExitStack() as stack:
-        await stack.enter_async_context(homes.daemon(0, ["env", f"PYTHONPATH={tmp_path}"]))
+        await stack.enter_async_context(homes.daemon(0, clocks.prefix))
         for number in (1, 2):
             await stack.enter_async_context(homes.daemon(number))
         founder = (await homes.until(0, lambda status: status["chain"]["registered"] == 3))[-1]["node"]
         await homes.met([0, 1, 2])
         recorder = stack.enter_context(Recorder(homes.path(0)))
         for step in steps:
-            seconds.write_text(str(step))
+            clocks.set_wrong_by(step)
             recorder.give(200_000)
             await homes.until(0, lambda status: status["chain"]["clock_verdict"] == "outvoted")
             seen = await homes.until(1, lambda status: founder in status["chain"]["clock_dissenters"])
             assert seen[-1]["chain"]["on_time"]
-            seconds.write_text("0")
+            clocks.set_wrong_by(0)
             now = (await homes.until(0, lambda status: status["chain"]["on_time"]))[-1]["hour"]
             # The founder is the only voter, so finality shows that its journal holds no future vote.
             await homes.until(1, lambda status, now=now: status["chain"]["final_hour"] >= now)  # type: ignore[misc]
@@ -49,13 +48,13 @@ async def test_only_voter_that_starts_ahead_of_new_members_signs_nothing(tmp_pat
     """The era outlasts the test, so the registry holds only the founder."""
     homes = Homes(tmp_path)
     homes.make([0, 1, 2], "slot_s=1", "rank_ms=100", "vote_ms=601", "hour_slots=4", "era_hours=200", "month_hours=200")
-    (tmp_path / "seconds").write_text("240")
-    (tmp_path / "sitecustomize.py").write_text(CLOCK.format(file=str(tmp_path / "seconds")))
+    clocks = MachineClocks(tmp_path / "clocks")
+    clocks.set_wrong_by(240)
     async with homes.daemon(1), homes.daemon(2):
         async with homes.daemon(0):
             await homes.met([0, 1, 2])
             await homes.until(1, lambda status: status["chain"]["final_hour"] > 0)
-        async with homes.daemon(0, ["env", f"PYTHONPATH={tmp_path}"]):
+        async with homes.daemon(0, clocks.prefix):
             future = (await homes.until(0, lambda status: len(status["peers"]) == 2))[-1]["hour"]
             chain = (await homes.until(0, lambda status: status["hour"] > future + 3))[-1]["chain"]
             assert (chain["clock_verdict"], chain["on_time"]) == ("outvoted", False), chain
