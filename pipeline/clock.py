@@ -27,6 +27,11 @@ def wall_ms() -> Millis:
     return Millis(time.time_ns() // _MS)
 
 
+def uptime_ms() -> int:
+    """Return the milliseconds since the machine started, including suspends. Setting the clock does not change it."""
+    return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // _MS
+
+
 class Suspended(NamedTuple):
     """A period of system sleep, bounded by two readings of the session clock."""
 

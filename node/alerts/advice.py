@@ -384,6 +384,11 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "If the others are online, ask for a new invitation.",
             "/network",
         ),
+        "directory.unlisted": Advice(
+            "This computer is missing from the network's list of members, so it is offered no copies to store.",
+            "Check the date and time. If this lasts more than a minute, restart Lucid.",
+            "/network",
+        ),
         "finality.waiting": Advice(
             "Too few voters are taking part, so the network confirms nothing new.",
             "Ask the absent voters to start or restore their computers.",

@@ -1,6 +1,5 @@
 """Delivers each pending alert to every channel, and retries a failing channel with exponential backoff."""
 
-import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -19,7 +18,7 @@ from node.home.settings import Config
 from node.home.settings_file import SettingsFollower
 from node.net.endpoints import Endpoint
 from node.runtime.log import EventLog
-from pipeline.clock import wall_ms
+from pipeline.clock import uptime_ms, wall_ms
 
 AT_ONCE_MAX: Final = 100
 PAUSE_S: Final = 15.0
@@ -35,7 +34,7 @@ class AlertSender:
         node: str,
         channels: Mapping[str, AlertChannel],
         log: EventLog,
-        now: Callable[[], float] = time.monotonic,
+        now: Callable[[], float] = lambda: uptime_ms() / 1000,
     ) -> None:
         self._home = home
         self._node = node

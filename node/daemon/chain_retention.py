@@ -27,6 +27,7 @@ from node.home.settings import AUTO
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import NetworkTerms
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.runtime.calendar_waits import wait_period
 from node.runtime.log import EventLog
 from node.sessions.onchain.anchor_evidence import (
     EVIDENCE,
@@ -124,7 +125,7 @@ class ChainRetention:
         """Prune once per epoch until cancelled."""
         while not self._is_archive:
             await self.prune()
-            await trio.sleep(self._epoch_s)
+            await wait_period(self._epoch_s)
 
     async def prune(self) -> None:
         """Delete blocks outside the window, if there are enough of them, and account state before the last snapshot."""

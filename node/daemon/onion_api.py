@@ -7,13 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from consensus.ids import Millis
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, reason
 from node.files.failures import clear_failure, report_failure
 from node.network_spec import calls
+from node.runtime.calendar_waits import wait_period
 from node.runtime.log import EventLog
 from node.tor.onion import Onion
 from node.tor.rotation import NewOnionUnreachableError, RotatingOnion, RotationUnderwayError
@@ -76,8 +75,7 @@ class OnionRotator:
                     continue
             else:
                 clear_failure(self._root, "onion")
-            with trio.move_on_after(CHECK_INTERVAL_S):
-                await changed.wait()
+            await wait_period(CHECK_INTERVAL_S, unless=changed)
 
     def _is_due(self) -> bool:
         """Return whether a rotation is scheduled and the previous address has been retired."""

@@ -47,6 +47,7 @@ from node.network_spec.calls import RELOAD_NETWORK, ReloadResult
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms, newer, period_start, stages_of
 from node.overlay.machine import Received
+from node.runtime.calendar_waits import wait_for_moment
 from node.runtime.log import EventLog
 from node.runtime.startup import permanent_imports
 from node.search.upkeep import INDEX
@@ -266,7 +267,7 @@ class _RestartLoop:
         assert self._terms is not None, "a move restarts the node"
         if waiting := stages_of(self._terms)[len(stages_of(daemon.terms)) :]:
             opens = period_start(self._terms, waiting[0].period)
-            await trio.sleep(max(0, opens - daemon.host.clock.now()) / 1_000)
+            await wait_for_moment(opens, daemon.host.clock.now)
             self._log.info("payout.switched", period=waiting[0].period)
             self._renewed.set()
 

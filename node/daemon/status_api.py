@@ -145,6 +145,7 @@ class StatusApi:
             "contacts": len(daemon.peer.dht.table),
             "mesh": len(daemon.peer.gossip.mesh("directory")),
             "directory": len(daemon.peer.logs.directory.authors),
+            "unlisted": daemon.presence.is_unlisted(),
             "holders": sum(advert.capacity > 0 for _, advert in daemon.presence.adverts()),
             "holders_current": len(current),
             "holders_outdated": len(outdated),

@@ -140,6 +140,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     contacts: Annotated[int, "Contacts in the DHT routing table."]
     mesh: Annotated[int, "Peers in the gossip mesh of the peer directory."]
     directory: Annotated[int, "Nodes in the peer directory."]
+    unlisted: NotRequired[Annotated[bool, "Whether this node's own entry there is missing or has expired."]]
     holders: Annotated[int, "Storage nodes in the peer directory."]
     holders_current: int
     holders_outdated: Annotated[int, "Storage nodes that run an older release."]

@@ -7,12 +7,11 @@ half a second per minute (docs/internals/protocol.md §6), so no deadline jumps.
 The daemon then rebuilds its components with a new clock (node/daemon/runner.py), which also sets every timer again.
 """
 
-import time
 from collections.abc import Callable
 from typing import Final
 
 from consensus.ids import Millis
-from pipeline.clock import wall_ms
+from pipeline.clock import uptime_ms, wall_ms
 
 STEP_MS: Final = 1_000
 """Smaller differences count as drift and are slewed without being reported."""
@@ -28,14 +27,10 @@ SLEW: Final = 120
 """Elapsed milliseconds per millisecond of correction, which gives half a second per minute."""
 
 
-def _elapsed() -> int:
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
-
-
 class SteadyClock:
     """A monotonic, slewed clock for one run. `elapsed` and `wall` return milliseconds."""
 
-    def __init__(self, elapsed: Callable[[], int] = _elapsed, wall: Callable[[], int] = wall_ms) -> None:
+    def __init__(self, elapsed: Callable[[], int] = uptime_ms, wall: Callable[[], int] = wall_ms) -> None:
         self._elapsed = elapsed
         self._wall = wall
         self._last = elapsed()

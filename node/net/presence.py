@@ -23,6 +23,7 @@ from node.overlay.feeds.logs import Learned, Outrun
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import Located
 from node.overlay.peer import Peer
+from node.runtime.calendar_waits import wait_for_moment, wait_period
 
 LIFE_MS: Final = 7 * 86_400_000
 """The lifetime of an advert. A node that has left is unlisted after this time, but stays a contact."""
@@ -46,6 +47,7 @@ class Presence:
         self._calendar = calendar
         self._network = network
         self._advert: Advert | None = None
+        self._has_advertised = False
         self._listed: dict[NodeId, tuple[Millis, Advert]] = {}
         """Each node's latest advert and its expiry."""
         self._changed = trio.Event()
@@ -75,6 +77,10 @@ class Presence:
         now = self._host.clock.now()
         self._listed = {node: listed for node, listed in self._listed.items() if listed[0] > now}
         return sorted(((node, advert) for node, (_, advert) in self._listed.items()), key=lambda pair: pair[0])
+
+    def is_unlisted(self) -> bool:
+        """Return whether this node's own entry is missing or has expired, although it has tried to write one."""
+        return self._has_advertised and self._peer.me not in dict(self.adverts())
 
     def is_current(self, node: NodeId) -> bool:
         """Return whether a node advertises storage protocol 2, which can list an owner's replicas."""
@@ -122,12 +128,13 @@ class Presence:
             self._changed = trio.Event()
             if self._advert is None:
                 continue
-            expiry = self._peer.logs.expiry_after(self._host.clock.now(), LogName.DIRECTORY, LIFE_MS)
+            now = self._host.clock.now()
+            expiry = self._peer.logs.expiry_after(now, LogName.DIRECTORY, LIFE_MS)
             await self._host.request(Append(LogName.DIRECTORY, write_advert(self._advert), expiry))
+            self._has_advertised = True
             if self.has_twin:
-                await trio.sleep(twin_delays.next())
-            with trio.move_on_after(RENEWED_MS / 1000):
-                await self._changed.wait()
+                await wait_period(twin_delays.next())
+            await wait_for_moment(now + RENEWED_MS, self._host.clock.now, unless=self._changed)
             self._changed.set()
 
     async def _keep_time(self) -> None:
@@ -145,12 +152,7 @@ class Presence:
                 self._update_registry()
             seed = interim_seed(self._network, epoch * calendar.hour_slots)
             self._host.step(lambda at, epoch=epoch, seed=seed: self._peer.on_seed(at, epoch, seed))  # type: ignore[misc]
-            await self._until(calendar.starts(epoch + 1))
-
-    async def _until(self, moment: Millis) -> None:
-        """Sleep until `moment`. The clock is slewed, so a single sleep may end early."""
-        while (left := moment - self._host.clock.now()) > 0:  # noqa: ASYNC110 - no event tells of a time
-            await trio.sleep(left / 1000)
+            await wait_for_moment(calendar.starts(epoch + 1), self._host.clock.now)
 
     async def _keep_registry(self) -> None:
         while True:

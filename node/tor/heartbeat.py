@@ -11,7 +11,6 @@ circuit and is always subtracted here, which at worst causes a needless probe.
 Source: padding-spec, "Connection-level padding"; control-spec, EXTENDCIRCUIT, CIRC_BW and CLOCK_SKEW.
 """
 
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -20,6 +19,7 @@ import trio
 
 from node.tor.control import TorCommandError, TorControl
 from node.tor.interface import TorLimits
+from pipeline.clock import uptime_ms, wall_ms
 
 _CELL_BYTES: Final = 514
 _HOUR_S: Final = 3_600
@@ -123,4 +123,4 @@ class Heartbeat:
 
 def _boot_time() -> float:
     """Return the boot time according to the wall clock. It changes only when the clock is set."""
-    return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+    return (wall_ms() - uptime_ms()) / 1000

@@ -22,6 +22,7 @@ from consensus.errors import LucidError
 from consensus.ids import Millis
 from consensus.records import Size, unpack
 from node.net.endpoints import Endpoint
+from node.runtime.calendar_waits import wait_for_moment
 from node.runtime.nursery import bare_nursery
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import Bytes32, Onion, OnionRotation, SignedOnion, onion_of
@@ -30,8 +31,6 @@ from pipeline.clock import wall_ms
 
 OVERLAP_MS: Final = 14 * 24 * 3_600_000
 _NEVER: Final = Millis(0)
-_CLOCK_CHECK_S: Final = 3600.0
-"""How often to check the clock, which may have been set or may have advanced during a suspend."""
 _PROBES: Final = 8
 _PROBE_S: Final = 5.0
 
@@ -118,9 +117,8 @@ class RotatingOnion:
                 changed = self.changed
                 if self.keys.old is None:
                     await changed.wait()
-                elif (left := self.keys.old_until - self.now()) > 0:
-                    with trio.move_on_after(min(left / 1000, _CLOCK_CHECK_S)):
-                        await changed.wait()
+                elif self.now() < self.keys.old_until:
+                    await wait_for_moment(self.keys.old_until, self.now, unless=changed)
                 else:
                     await self._forget(self.keys.old)
 

@@ -8,7 +8,6 @@ static screen produces a frame every half second, so everything but the last sec
 import json
 import os
 import signal
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -21,6 +20,7 @@ from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.channels import send_promptly
 from pipeline.child import GRACE_S, Child, child
+from pipeline.clock import uptime_ms
 from pipeline.programs import python_command
 from pipeline.proofs import wording
 from pipeline.proofs.wording import WordedError, Wording, join_reasons, public_part
@@ -347,7 +347,7 @@ class _FrameSender:
             case MessageKind.RATE:
                 self.set_rate(int.from_bytes(message.body[:1], "big"), message.body[1:].decode(errors="replace"))
             case MessageKind.PICTURE:
-                ago = time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000 - message.at
+                ago = uptime_ms() - message.at
                 at = Millis(max(self._last + 1, self._now() - ago))
                 await self._gap(at)
                 self._number += 1

@@ -74,14 +74,14 @@ from pathlib import Path
 from node.cli import main
 from node.overlay.pubsub.gossip import Gossip
 from node.overlay.peer import Drop, Peer
-from node.net.presence import Presence
+from node.net import presence
 
 def failing(real, wanted):
-    def call(*args):
+    def call(*args, **keywords):
         if wanted.exists():
             wanted.unlink()
             raise ZeroDivisionError(wanted.name)
-        return real(*args)
+        return real(*args, **keywords)
     return call
 
 def poisoned(real, file):
@@ -109,7 +109,7 @@ Peer.handle = noting_drops(Peer.handle, Path(sys.argv[1], "dropped"))
 Peer.start = with_quick_upkeep(Peer.start)
 Gossip.on_frame = poisoned(Gossip.on_frame, Path(sys.argv[1], "poison"))
 Peer._upkeep = failing(Peer._upkeep, Path(sys.argv[1], "node"))
-Presence._until = failing(Presence._until, Path(sys.argv[1], "presence"))
+presence.wait_for_moment = failing(presence.wait_for_moment, Path(sys.argv[1], "presence"))
 sys.exit(main(sys.argv[2:]))
 """
 

@@ -30,7 +30,7 @@ from node.exits import CommandError, UnavailableError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.text.console import format_time
-from pipeline.clock import wall_ms
+from pipeline.clock import uptime_ms, wall_ms
 
 RENEW_S: Final = 300.0
 STALE_MS: Final = 1_800_000
@@ -271,7 +271,7 @@ class DestinationLocks:
 
 def _clocks() -> tuple[float, float]:
     """Return the boot-time clock, which counts a suspend, and the wall clock, which shows a paused virtual machine."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME), wall_ms() / 1000
+    return uptime_ms() / 1000, wall_ms() / 1000
 
 
 def _system() -> str:

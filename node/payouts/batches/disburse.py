@@ -29,6 +29,7 @@ from node.payouts.batches.inbox import UNFINISHED_BATCH
 from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.batches.preflight import BatchChecker, BatchClearance
 from node.payouts.batches.send_problems import note_problem
+from node.runtime.calendar_waits import wait_period
 from node.runtime.log import EventLog
 from node.store import Key
 from node.tron.outbox import OPEN, REASON_MAX, TronOutbox, TronOutboxEntry
@@ -339,8 +340,7 @@ class PayoutSender:
                 failures.add(problems[0])
             else:
                 failures.reset()
-            with trio.move_on_after(again_s if problems else math.inf):
-                await self._stirred.wait()
+            await wait_period(again_s if problems else math.inf, unless=self._stirred)
 
     async def _resume(self, file: batch.BatchFile) -> str:
         """Continue a stored batch, unless a command does; return why it must be tried again, or an empty string."""

@@ -25,6 +25,7 @@ from node.overlay.replica_protocol.index_pages import is_page, page_name
 from node.overlay.replicas.custody_index import read_fields
 from node.overlay.replicas.custody_table import CopiesChanged
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.calendar_waits import wait_period
 from node.sessions.calls import IndexSummary
 from node.sessions.index.catalog_format import (
     IndexPage,
@@ -190,8 +191,7 @@ class Catalog:
         while True:
             self._stirred = trio.Event()
             is_done = await self._maintain()
-            with trio.move_on_after(epoch_s if is_done else 0):
-                await self._stirred.wait()
+            await wait_period(epoch_s if is_done else 0, unless=self._stirred)
             await trio.sleep(min(GATHER_S, epoch_s / 8))
 
     async def _maintain(self) -> bool:

@@ -22,6 +22,7 @@ from node.net.host import Host
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.logs import TABLE as LOGS
 from node.overlay.feeds.logs import Learned
+from node.runtime.calendar_waits import wait_period
 from node.runtime.log import EventLog
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
@@ -95,8 +96,7 @@ class IndexSync:
                 await trio.sleep(RETRY_S)
                 continue
             self._refusals.reset()
-            with trio.move_on_after(RENEW_S if self._store.peek(CATALOG, ERASE_LOG) is None else RETRY_S):
-                await stirred.wait()
+            await wait_period(RENEW_S if self._store.peek(CATALOG, ERASE_LOG) is None else RETRY_S, unless=stirred)
 
     async def _erase_log(self) -> None:
         request = self._store.peek(CATALOG, ERASE_LOG)
@@ -119,6 +119,5 @@ class IndexSync:
                 if not is_complete:
                     incomplete.add(author)
             self._changed |= incomplete
-            with trio.move_on_after(pause_s if incomplete else float("inf")):
-                await self._learned.wait()
+            await wait_period(pause_s if incomplete else float("inf"), unless=self._learned)
             pause_s = doubled(pause_s, RENEW_S) if incomplete else RETRY_S

@@ -16,6 +16,7 @@ from node.exits import UnavailableError, UsageError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home, display
 from node.network_spec.membership import network_in
+from node.runtime.calendar_waits import wait_period
 from node.sessions.library import CLEANUP, CLEANUP_FAILED
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
@@ -248,5 +249,5 @@ class _Recording:
     async def _stop_after(self, seconds: float, source: RecordingInput) -> None:
         if source.can_pause:
             await self.recorder.seen.wait()  # measure the duration from the first frame
-        await trio.sleep(seconds)
+        await wait_period(seconds)
         self.recorder.stop.set()

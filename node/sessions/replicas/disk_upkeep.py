@@ -18,6 +18,7 @@ from node.net.host import Host
 from node.overlay.replica_protocol.host_messages import ReplicaDamaged, ReplicaFound, ReplicaMissing
 from node.overlay.replicas.custody_index import HeldReplica
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.calendar_waits import Countdown
 from node.runtime.log import EventLog
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.storage.replica_disk import CLAIM, DISK_FAILURE, MOVE_FAILURE, ReplicaDisk
@@ -54,7 +55,7 @@ class DiskUpkeep:
         self._interval_s = interval_s
         # A pause outlasts a restart. Its cause is left empty, so that this daemon logs it too.
         self._problem = "" if DISK_FAILURE in load_failures(disk.home.path) else None
-        self._comparison_due = 0.0
+        self._next_comparison = Countdown(0)
         self._move_due = 0.0
         self._move_delays = RetryDelays(interval_s, COMPARISON_INTERVAL_S)
         self._configured: str | None = None
@@ -74,8 +75,8 @@ class DiskUpkeep:
         """Move the replicas and compare them with the records whenever that is due, until cancelled."""
         while True:
             await self.move()
-            if not self._files.is_paused and trio.current_time() >= self._comparison_due:
-                self._comparison_due = trio.current_time() + COMPARISON_INTERVAL_S
+            if not self._files.is_paused and not self._next_comparison.left_s():
+                self._next_comparison = Countdown(COMPARISON_INTERVAL_S)
                 await self.compare()
             await trio.sleep(self._interval_s)
 
@@ -101,7 +102,7 @@ class DiskUpkeep:
         self._problem = problem
 
     def _resume(self) -> None:
-        self._comparison_due = 0.0
+        self._next_comparison = Countdown(0)
         self.on_resumed()
 
     async def _retry_deletions(self) -> bool:
@@ -167,7 +168,7 @@ class DiskUpkeep:
                         if self._is_unrecorded(root):
                             outcomes[await self._compare_file(root, kinds)] += 1
         except OSError:
-            self._comparison_due = 0.0
+            self._next_comparison = Countdown(0)
         if outcomes["rebuilt"] or outcomes["unknown"]:
             self._log.warning("replicas.unrecorded", rebuilt=outcomes["rebuilt"], unknown=outcomes["unknown"])
 

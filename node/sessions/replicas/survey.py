@@ -28,6 +28,7 @@ from node.net.transfer import IDLE_S, read_exactly
 from node.overlay.replica_protocol.host_messages import AdoptReplicas, SignedCustody
 from node.overlay.replica_protocol.replica_frames import SignedReceipt
 from node.overlay.replicas.inventory import Inventory
+from node.runtime.calendar_waits import Countdown
 from node.store import Put, Store
 
 PROTOCOL: Final = "/lucid/holdings/1"
@@ -100,7 +101,8 @@ class Survey:
         self._presence = presence
         self._positions: dict[NodeId, bytes] = {}
         """The last root of each interrupted list."""
-        self._finished: dict[NodeId, float] = {}
+        self._finished: dict[NodeId, Countdown] = {}
+        """For how much longer each finished survey is fresh."""
         self._asking: dict[NodeId, trio.Event] = {}
         self._slots = trio.Semaphore(AT_ONCE)
         self.adopted = 0
@@ -108,7 +110,7 @@ class Survey:
 
     def has_listed_recently(self, node: NodeId) -> bool:
         """Return whether a node has just listed everything that it holds for us."""
-        return node in self._finished and trio.current_time() - self._finished[node] < FRESH_S
+        return node in self._finished and self._finished[node].left_s() > 0
 
     def is_pending(self, node: NodeId) -> bool:
         """Return whether a node can list its replicas, and has never done so for this store."""
@@ -158,7 +160,7 @@ class Survey:
             else:
                 self._positions.pop(node, None)
                 await self._store.commit([Put(SURVEYED, (node,), b"")])
-                self._finished[node] = trio.current_time()
+                self._finished[node] = Countdown(FRESH_S)
                 return
 
     async def _read_list(self, node: NodeId) -> None:

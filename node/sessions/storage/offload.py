@@ -28,6 +28,7 @@ from node.store import Key, Store
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import ChunksUnavailableError, RemovalRefusedError, TieredChunks
 from pipeline import durable
+from pipeline.clock import uptime_ms
 
 POLL_S: Final = 60.0
 GB: Final = 1_000_000_000
@@ -186,7 +187,7 @@ class ChunkOffloader:
         if not self._settings.may_erase():
             return
         marker = self._settings.marker_file
-        occasion = time.monotonic() // RESCAN_S, marker.exists() and marker.stat().st_mtime_ns
+        occasion = uptime_ms() // 1000 // RESCAN_S, marker.exists() and marker.stat().st_mtime_ns
         if is_due := occasion != self._removals_tried_for:
             self._removals_tried_for = occasion
             self._chunks.retry_removals()
