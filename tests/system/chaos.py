@@ -56,7 +56,7 @@ from tests.system.exchanges import ROOT, CheckedDaemon, Releases
 from tests.system.homes import Homes
 from tests.system.machine_clocks import MachineClocks, frozen, signal_all
 from tests.system.promises import PATIENCE_S, Guarantees, run_patiently
-from tests.system.waiting import awaited
+from tests.system.waiting import awaited, within
 
 NODES: Final = 4
 """One node that records and three that store its replicas. All of them vote, so any one may be away."""
@@ -221,7 +221,8 @@ class Chaos:
 
     async def _killed(self, number: int) -> None:
         self.running[number].signal(signal.SIGKILL)
-        await self._restart_after_exit(number)
+        await self.running[number].wait()
+        await self._start(number)
 
     async def _disk_lost(self, number: int) -> None:
         """Wipe a node's disk just after a backup, and restore from that backup."""
@@ -281,7 +282,11 @@ class Chaos:
 
     async def _stop(self, number: int) -> None:
         self.running[number].signal(signal.SIGTERM)
-        await self.running[number].wait()
+        try:
+            with within(lambda: f"node {number} has not stopped", PATIENCE_S):
+                await self.running[number].wait()
+        finally:
+            self.running[number].signal(signal.SIGKILL)  # so that it can be started again
 
     def _processes(self, number: int) -> list[int]:
         return [self.running[number].pid, *children(self.running[number].pid)]
@@ -329,13 +334,9 @@ class Chaos:
     async def _voter_removed(self, witness: int) -> None:
         await self.homes.until(witness, lambda status: status["chain"]["voters"] < NODES)
 
-    async def _restart_after_exit(self, number: int) -> None:
-        await self.running[number].wait()
-        await self._start(number)
-
     async def restart(self, number: int) -> None:
-        self.running[number].signal(signal.SIGTERM)
-        await self._restart_after_exit(number)
+        await self._stop(number)
+        await self._start(number)
 
     async def _updated(self, number: int, *, bad: bool = False) -> None:
         judged = CheckedDaemon(

@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-import trio
 from blake3 import blake3
 
 from consensus.merkle import SEGMENT, root
@@ -24,7 +23,7 @@ from node.store.chunks.replicas import replica_path
 from node.store.reading import read_only
 from node.testbed.cli_runner import command
 from tests.system.breaking import RemovableDisk
-from tests.system.promises import PATIENCE_S
+from tests.system.promises import PATIENCE_S, run_patiently
 from tests.system.waiting import awaited
 
 if TYPE_CHECKING:
@@ -157,7 +156,7 @@ class DiskFaults:
 
         if not sessions():
             await self._net.record(owner)
-        return owner, (await awaited(f"the replicas of node {owner}", stored, PATIENCE_S))[0]
+        return owner, (await awaited(f"the replicas of node {owner}", stored, PATIENCE_S, pause_s=1))[0]
 
     # Observations
 
@@ -182,7 +181,7 @@ class DiskFaults:
 
     async def _findings(self, number: int) -> set[str]:
         words = command(self._homes.path(number), ["doctor"])
-        done = await trio.run_process(words, capture_stdout=True, capture_stderr=True, check=False)
+        done = await run_patiently(words, self._report)
         assert done.stdout, f"doctor failed on node {number}: {done.stderr.decode()}"
         return {finding["code"] for finding in json.loads(done.stdout.splitlines()[-1])["findings"]}
 
@@ -193,7 +192,7 @@ class DiskFaults:
         broken = list[str]()
         for owner, placement in self._deleted:
             what = f"the deletion of chunk {placement.chunk.hex()} of node {owner}"
-            await awaited(what, partial(self._is_confirmed, owner, placement), PATIENCE_S)
+            await awaited(what, partial(self._is_confirmed, owner, placement), PATIENCE_S, pause_s=1)
             broken += [f"{what} is confirmed, but {file} exists" for file in self._files(placement)]
         self._report(f"deletions confirmed: {len(self._deleted)}")
         return broken

@@ -204,7 +204,7 @@ class Guarantees:
         address = (await self._asked(0, "status", {}))["rpc"]["address"]
         for one in self.transfers:
             call = {"jsonrpc": "2.0", "id": 1, "method": "eth_getBalance", "params": [f"0x{one.asked['to']}", "latest"]}
-            with closing(HTTPConnection(address)) as rpc:
+            with closing(HTTPConnection(address, timeout=PATIENCE_S)) as rpc:
                 rpc.request("POST", "/", json.dumps(call), {"Content-Type": "application/json"})
                 times = int(json.load(rpc.getresponse())["result"], 16)
             self.arrived += times == 1
