@@ -520,6 +520,7 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             stops=True,
         ),
         "daemon.outdated": Advice("The running Lucid is not the version that is installed.", "Restart Lucid."),
+        "daemon.settings": Advice("Changed settings are waiting for a restart.", "Restart Lucid."),
         "daemon.refuses": Advice("Lucid is running, but cannot report its state.", _FOLLOW_DETAILS, stops=True),
         "service.failed": Advice(
             "Lucid's service has failed.",
