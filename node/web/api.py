@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final, Literal, TypedDict, cast
 
 import trio
 from fastapi import APIRouter, Body, Depends, Path, Query, Request
-from fastapi.responses import HTMLResponse, JSONResponse, Response, StreamingResponse
+from fastapi.responses import HTMLResponse, JSONResponse, Response
 from fastapi.security import HTTPBearer
 
 from node.alerts.state import load_health_state
@@ -44,6 +44,7 @@ from node.web.proofs import build_bundle, warning_headers
 from node.web.request_log import NOT_LOGGED, actor_of, logs
 from node.web.session_pages.search import api_router as search_router
 from node.web.session_pages.sessions import selection
+from node.web.streaming import StreamedBody
 
 PAGE_MAX: Final = 1_000
 _DATES: Final = "Give a day in the node's time zone, as `2026-12-31`, or a time, as `2026-12-31T14:30:00+01:00`."
@@ -204,7 +205,7 @@ async def proof(
     headers = {"content-disposition": f'attachment; filename="{file}"', **warning_headers(warnings)}
     if page:
         return HTMLResponse(await trio.to_thread.run_sync(page_with, parts), headers=headers)
-    return StreamingResponse(parts, media_type="application/x-tar", headers=headers)
+    return StreamedBody(parts, media_type="application/x-tar", headers=headers)
 
 
 @router.get(

@@ -10,12 +10,11 @@ Source: HTML, "Server-sent events".
 import json
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing, suppress
 from typing import Any, Final
 
 import trio
-from fastapi.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from node.exits import CommandError
@@ -24,6 +23,7 @@ from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
 from node.sharing.calls import DESKS, DesktopRow
 from node.web.auth import RateLimitError
 from node.web.daemon_client import DaemonClient
+from node.web.streaming import StreamedBody
 
 KINDS: Final = frozenset({"session", "node", "desk"})
 POLL_S: Final = 2.0
@@ -108,8 +108,9 @@ class ChangeFeed:
             if "session" in kinds and max(listed, seen) < self._dropped:
                 with suppress(CommandError):  # the listing restarts when the daemon responds again
                     dropped = self._dropped
-                    async for row in self._unchanged(may):
-                        yield self._event(seen, "session", row)
+                    async with aclosing(self._unchanged(may)) as rows:
+                        async for row in rows:
+                            yield self._event(seen, "session", row)
                     listed = dropped
             is_listed = "session" not in kinds or max(listed, seen) >= self._dropped
             events = sorted(
@@ -130,7 +131,7 @@ class ChangeFeed:
     def _event(self, number: int, kind: str, data: Any) -> str:
         return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(data, ensure_ascii=False)}\n\n"
 
-    async def _unchanged(self, may: Callable[[], bool]) -> AsyncIterator[SessionRow]:
+    async def _unchanged(self, may: Callable[[], bool]) -> AsyncGenerator[SessionRow, None]:
         """Yield the sessions that have no entry in the cache of recent changes, newest first."""
         page: SessionsArguments = {"limit": PAGE}
         while self._oldest_new is not None and may():
@@ -241,7 +242,7 @@ def _without_volatile_fields(desktop: DesktopRow) -> Mapping[str, object]:
     return {**desktop, "guests": [{name: fact for name, fact in guest.items() if name != "signed"} for guest in guests]}
 
 
-class EventStream(StreamingResponse):
+class EventStream(StreamedBody):
     """The event stream of one client, which counts towards the client's limit while it is open."""
 
     def __init__(self, events: AsyncIterator[str], watching: Counter[str], whose: str) -> None:

@@ -3,7 +3,7 @@
 from typing import Annotated, Final, Literal
 
 from fastapi import APIRouter, Query
-from fastapi.responses import JSONResponse, Response, StreamingResponse
+from fastapi.responses import JSONResponse, Response
 from pydantic import ConfigDict, RootModel
 
 from node.admin_log.entries import AdminEntry
@@ -15,6 +15,7 @@ from node.web.auth import needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.openapi import ErrorBody, result_model
 from node.web.request_log import NOT_LOGGED
+from node.web.streaming import StreamedBody
 
 _Outcome = Literal["", "started", "succeeded", "refused", "failed"]
 PAGE_MAX: Final = 1_000
@@ -34,7 +35,7 @@ class AdminLogLines(RootModel[str]):
     )
 
 
-class _JsonLinesResponse(StreamingResponse):
+class _JsonLinesResponse(StreamedBody):
     media_type: str | None = JSON_LINES
 
 

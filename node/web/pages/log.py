@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Final
 
 from fastapi import APIRouter, Query, Request
-from fastapi.responses import Response, StreamingResponse
+from fastapi.responses import Response
 
 from node.admin_log.export import export_log
 from node.admin_log.search import LogQuery, search_log
@@ -27,6 +27,7 @@ from node.web.pages.log_sentences import log_lines
 from node.web.rendering import download_headers, localizer_of, page
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.session_pages.sessions import selection
+from node.web.streaming import StreamedBody
 
 PAGE: Final = 50
 FILTERS: Final = ("search", "session", "outcome", "from", "to")
@@ -76,7 +77,7 @@ async def show_log(
 async def download_table(request: Request, ask: DaemonClientDep) -> Response:
     """Download the entries that match the filter form, newest first, for a spreadsheet."""
     blocks = _table(request, ask.home, _query(_filters(request)))
-    return StreamingResponse(blocks, media_type="text/csv", headers=download_headers("lucid-log.csv"))
+    return StreamedBody(blocks, media_type="text/csv", headers=download_headers("lucid-log.csv"))
 
 
 def _table(request: Request, home: Home, query: LogQuery) -> Iterator[bytes]:
@@ -118,4 +119,4 @@ def _rows(rows: Iterable[Iterable[str]]) -> bytes:
 async def download_log(ask: DaemonClientDep) -> Response:
     """Download the whole log as JSON Lines."""
     export = await ask.run_in_thread(lambda home: export_log(home.admin_log))
-    return StreamingResponse(export.blocks, media_type=JSON_LINES, headers=download_headers("lucid-log.jsonl"))
+    return StreamedBody(export.blocks, media_type=JSON_LINES, headers=download_headers("lucid-log.jsonl"))

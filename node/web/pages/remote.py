@@ -7,7 +7,7 @@ from typing import Any, Final, cast
 
 import trio
 from fastapi import APIRouter, Request
-from fastapi.responses import Response, StreamingResponse
+from fastapi.responses import Response
 
 from node.exits import NotFoundError, UsageError
 from node.home.data_directory import Home
@@ -26,6 +26,7 @@ from node.web.pages.i18n import translatable
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, logs, viewed_session
 from node.web.session_pages.descriptions import titles_if_readable
+from node.web.streaming import StreamedBody
 from pipeline.clock import wall_ms
 
 router: Final = APIRouter()
@@ -106,7 +107,7 @@ async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -
                     return
                 yield part
 
-    return StreamingResponse(parts(), media_type="video/mp4")
+    return StreamedBody(parts(), media_type="video/mp4")
 
 
 @router.post("/remote", dependencies=[needs(Scope.OPERATE), logs("desk", *DESK_VERBS), forms_on("/remote", 409)])

@@ -7,7 +7,7 @@ from typing import Annotated, Final, Literal
 
 import trio
 from fastapi import APIRouter, Depends, Query, Request
-from fastapi.responses import JSONResponse, Response, StreamingResponse
+from fastapi.responses import JSONResponse, Response
 
 from node.home.peer_names import PeerNames
 from node.sessions.calls import BOOKMARKS, SessionArguments
@@ -21,6 +21,7 @@ from node.web.playback.timeline import HEIGHT, WIDTH
 from node.web.playback.trail import Topic, TrailFilter
 from node.web.rendering import localizer_of, page
 from node.web.request_log import logs, viewed_session
+from node.web.streaming import StreamedBody
 from pipeline.video.playback import SeekableMovie
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
@@ -202,7 +203,7 @@ def movie_response(request: Request, movie: SeekableMovie) -> Response:
         headers["content-range"] = f"bytes {first}-{after - 1}/{size}"
     headers["content-length"] = str(after - first)
     parts = stream_while_allowed(movie.read(first, after), lambda: still_has_scope(request, Scope.WATCH))
-    return StreamingResponse(parts, status, headers, "video/mp4")
+    return StreamedBody(parts, status, headers, "video/mp4")
 
 
 @router.get("/{session}/tiles", dependencies=[LOGS_VIEWING])

@@ -6,7 +6,7 @@ from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
 from fastapi import APIRouter, Request
-from fastapi.responses import Response, StreamingResponse
+from fastapi.responses import Response
 
 from consensus.ids import SessionId
 from node.control.client import ask as ask_daemon
@@ -40,6 +40,7 @@ from node.web.rendering import download_headers, localizer_of, page
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.session_pages.chosen import Chosen, ChosenSessions, action_page
 from node.web.session_pages.descriptions import SessionTitle
+from node.web.streaming import StreamedBody
 from pipeline.clock import wall_ms
 from pipeline.excerpts.content import Excerpt
 from pipeline.proofs.fingerprint import fingerprint
@@ -191,7 +192,7 @@ def download(request: Request, files: list[_File], scope: Scope) -> Response:
     if len(files) > 1:
         name, parts = export_name(wall_ms(), extension=".zip"), stream_zip(_with_distinct_names(files))
     body = stream_while_allowed(iter(parts), lambda: still_has_scope(request, scope))
-    return StreamingResponse(body, media_type=_MEDIA_TYPES[PurePosixPath(name).suffix], headers=download_headers(name))
+    return StreamedBody(body, media_type=_MEDIA_TYPES[PurePosixPath(name).suffix], headers=download_headers(name))
 
 
 def _with_distinct_names(files: list[_File]) -> Iterator[_File]:
