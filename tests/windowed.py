@@ -20,6 +20,13 @@ from tests.system.windows import window_manager
 BROWSERS = ("chromium", "firefox")
 REAL_FOCUS = {"focusmanager.testmode": False}
 """Turns off Firefox's simulated focus under remote control, which prevents dead keys from composing."""
+NOTE_PRESSES = """
+if (!window.presses) {
+  window.presses = []
+  for (const type of ["pointerdown", "pointerup", "click"])
+    addEventListener(type, ({target, x, y}) => presses.push([type, target.id || target.tagName, x, y]), true)
+}"""
+"""Lets a failed wait say where a click landed."""
 
 
 async def xdotool(display: str, *words: object) -> str:
@@ -48,6 +55,7 @@ class Window:
             return await awaited(f"true value of {expression}", lambda: self.page.run(f"{BY_ID} return {expression}"))
         except AssertionError as error:
             error.add_note(f"the page shows: {await self.page.run('return document.body.innerText')!r}")
+            error.add_note(f"its last buttons: {await self.page.run('return window.presses?.slice(-6)')}")
             raise
 
     async def locate(self, selector: str, pixel: tuple[int, int] | None = None) -> list[int]:
@@ -68,7 +76,7 @@ class Window:
         On a busy machine a script can find an element before the window shows it or has its final size.
         """
         hovered = json.dumps(f"{selector}:hover")  # in a page without a doctype, a bare :hover matches only links
-        is_hovered = f"return document.querySelector({json.dumps(selector)}).matches({hovered})"
+        is_hovered = f"{NOTE_PRESSES} return document.querySelector({json.dumps(selector)}).matches({hovered})"
 
         async def point_at_it() -> bool:
             x, y = await self.locate(selector, pixel)

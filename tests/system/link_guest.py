@@ -65,13 +65,18 @@ class TorWindow(Window):
     async def locate(self, selector, pixel=None):
         await self.page.run("window.pointed = null; onpointermove = event => { pointed = [event.x, event.y] }")
 
-        async def point():
-            await self.xdotool("mousemove", 701, 500, "mousemove", 700, 500, "sleep", 0.1)
-            return await self.page.run("return pointed")
+        async def point(x, y):
+            await self.xdotool("mousemove", x + 1, y, "mousemove", x, y, "sleep", 0.05)
+            return await self.page.run("return pointed?.map(Math.round)")
 
-        left, top = await awaited("pointer in the page", point)
+        async def measure():
+            """A busy browser may still report an earlier move, so believe it only once it has followed a known step."""
+            before, after = await point(687, 493), await point(700, 500)
+            return before and after == [before[0] + 13, before[1] + 7] and after
+
+        left, top = await awaited("pointer in the page", measure)
         x, y = await super().locate(selector, pixel)
-        return [x + 700 - round(left), y + 500 - round(top)]
+        return [x + 700 - left, y + 500 - top]
 
 
 class Guest:
