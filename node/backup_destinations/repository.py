@@ -28,6 +28,7 @@ _SALT: Final = b"lucid/backup"
 OVERHEAD: Final = RecordKey.OVERHEAD
 READ_ATTEMPTS: Final = 3
 """An object counts as damaged only after this many bad reads, since a proxy or a cable can garble one."""
+_PROVISIONAL: Final = re.compile(r"[0-9a-f]{32}/provisional/[0-9a-f]{16}/[0-9a-f]{16}")
 _OBJECT: Final = re.compile(
     r"[0-9a-f]{32}/(?:copies/[0-9a-f]{16}|(?:pieces|chunks|deletions)/([0-9a-f]{2})/\1[0-9a-f]{62})"
 )
@@ -162,6 +163,11 @@ class SnapshotSeries:
 def is_object(name: str) -> bool:
     """Return whether a name is that of a snapshot, a piece, a chunk or a list of deletions."""
     return _OBJECT.fullmatch(name) is not None
+
+
+def is_provisional_list(name: str) -> bool:
+    """Return whether a name is that of a list of provisional deletions."""
+    return _PROVISIONAL.fullmatch(name) is not None
 
 
 def read_sealed(store: ObjectStore, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:

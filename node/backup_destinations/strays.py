@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from node.backup_destinations.directory import SET_ASIDE
-from node.backup_destinations.repository import SnapshotSeries, is_object
+from node.backup_destinations.repository import SnapshotSeries, is_object, is_provisional_list
 from node.home.hanging import TRANSFER_S, ask_disk, call_disk, read_file
 from node.objectstore.backends import LEFTOVER, is_folder
 from node.text.console import shell_word
@@ -25,7 +25,6 @@ _SERIES: Final = re.compile(r"[0-9a-f]{32}")
 _FOLDER: Final = re.compile(
     r"[0-9a-f]{32}(?:/copies|/(?:pieces|chunks|deletions)(?:/[0-9a-f]{2})?|/provisional(?:/[0-9a-f]{16})?)?"
 )
-_PROVISIONAL: Final = re.compile(r"[0-9a-f]{32}/provisional/[0-9a-f]{16}/[0-9a-f]{16}")
 _SAMPLE_BYTES: Final = 256
 _SAMPLE_LEAST: Final = 64
 """A smaller file is too small for a chunk or a batch of records."""
@@ -93,7 +92,7 @@ class StraySearch:
 def _other_than_objects(prefix: str, folder: Path) -> list[Path]:
     def is_expected(entry: os.DirEntry[str]) -> bool:
         name = f"{prefix}/{entry.name}"
-        is_named = is_object(name) or _PROVISIONAL.fullmatch(name) or LEFTOVER.fullmatch(entry.name)
+        is_named = is_object(name) or is_provisional_list(name) or LEFTOVER.fullmatch(entry.name)
         return bool(is_named) and entry.is_file(follow_symlinks=False)
 
     return sorted(Path(entry) for entry in os.scandir(folder) if not is_expected(entry))

@@ -6,10 +6,8 @@ also tells that original what has happened. Its name is `‹series›/provisiona
 """
 
 import os
-import re
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
 
 from consensus.ids import SessionId
 from consensus.records import pack, unpack
@@ -17,15 +15,13 @@ from node.backup.deletions.tombstones import StoredTombstones, Tombstone
 from node.backup.storage.contents import pack_rows, rows_in
 from node.backup.storage.snapshots import snapshot_id
 from node.backup_destinations.cache import DestinationCache
-from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
+from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece, is_provisional_list
 from node.objectstore.backends import ObjectStore
-
-_NAME: Final = re.compile(r"[0-9a-f]{32}/provisional/[0-9a-f]{16}/[0-9a-f]{16}")
 
 
 def list_provisional(store: ObjectStore, series: SnapshotSeries, snapshot: str = "") -> list[str]:
     """Return the names of all lists, or of those that apply to a snapshot."""
-    names = sorted(filter(_NAME.fullmatch, store.names(series.prefix("provisional"))))
+    names = sorted(filter(is_provisional_list, store.names(series.prefix("provisional"))))
     return [name for name in names if not snapshot or snapshot_id(name) >= snapshot_id(snapshot)]
 
 
