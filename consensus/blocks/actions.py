@@ -130,6 +130,14 @@ class BeginsLater(NamedTuple):
     slot: int
 
 
+class EmptyEpochs(NamedTuple):
+    """Event: this node has processed the empty epochs after the block of slot `since` up to `reached`, of `goal`."""
+
+    since: int
+    reached: int
+    goal: int
+
+
 class DutyDone(NamedTuple):
     """Event: this node proposed a block or voted."""
 

@@ -29,6 +29,8 @@ class FinalChain:
     def __init__(self, spec: ConsensusConfig, genesis: State, stored: RowReader) -> None:
         self.snapshots = Snapshots(spec, stored)
         self.root, self.final = self.snapshots.load() or (genesis, genesis.final)
+        self.voters = self.root.checkpoint.voters
+        """The voters of the final checkpoint."""
         self.past = Ancestry(genesis.id, self.root.id, self.root.height, stored)
         self._succession = Succession(spec, self.root, stored)
         self._spec = spec
@@ -39,11 +41,11 @@ class FinalChain:
         self,
         tree: PagedTree,
         head: State,
-        at: Callable[[State, int], State],
+        at: Callable[[State, int], State] | None,
     ) -> tuple[list[Keep], Sequence[Digest]]:
         """Prune the tree to the head's newer final checkpoint. Return the rows to persist and the removed block IDs.
 
-        `at` advances a state to a later slot.
+        `at` advances a state to a later slot. Without it, a snapshot that is due waits for the next final checkpoint.
         """
         final = head.final
         rows = [*self._succession.follow([*tree.ancestors(head.id)][::-1], self.snapshots.point, tree.block)]
@@ -59,7 +61,10 @@ class FinalChain:
         rows += [Keep("branches", (name,), None) for name in (*path[:-1], *gone)]
         rows += [Keep("blocks", (name,), None) for name in gone]
         self.final = final
-        return [*rows, *self.snapshots.renew(tree.parent(final.block), final, at)], (*gone, *path[1:])
+        self.voters = head.at_final.voters
+        if at is not None:
+            rows += self.snapshots.renew(tree.parent(final.block), final, at)
+        return rows, (*gone, *path[1:])
 
     def seed_of(self, tree: PagedTree, head: State, slot: int) -> Digest | None:
         """Return a slot's seed on the head's branch, treating later slots as empty, or None if it is not retained."""

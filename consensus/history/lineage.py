@@ -16,12 +16,9 @@ from collections.abc import Iterable
 from blake3 import blake3
 
 from consensus.blocks.block import BlockHeader, block_id
-from consensus.blocks.checkpoint import ConsensusConfig
-from consensus.blocks.state import at_slot
 from consensus.errors import LucidError
 from consensus.history.checkpoint_sync import VerifiedCheckpoint
 from consensus.history.final_chain import FinalChain
-from consensus.history.paged_tree import PagedTree
 from consensus.history.proof import spell_voters
 from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import Network
@@ -35,13 +32,11 @@ class UnlinkedHistoryError(LucidError):
     """The evidence shows neither that a checkpoint and a trusted block share a history, nor that they conflict."""
 
 
-def last_final(spec: ConsensusConfig, chain: FinalChain, tree: PagedTree) -> TrustedBlock:
+def last_final(chain: FinalChain, *old: FinalChain) -> TrustedBlock:
     """Return a node's last final block."""
+    chain = old[0] if old else chain
     epoch, block = chain.final
-    state = tree.parent(tree.root)
-    if state.checkpoint.epoch < epoch:
-        state = at_slot(spec, state, epoch * spec.params.hour_slots)
-    return TrustedBlock(epoch, state.height, block, blake3(spell_voters(state.checkpoint.voters)).digest())
+    return TrustedBlock(epoch, chain.past.height, block, blake3(spell_voters(chain.voters)).digest())
 
 
 def check_lineage(

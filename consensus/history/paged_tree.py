@@ -21,6 +21,7 @@ from consensus.blocks.state import State
 from consensus.encoding import MalformedError
 from consensus.history.pages import BlockPage, PageEntry, Pages
 from consensus.ids import Digest, NodeId
+from consensus.members.admission import FRESH_EPOCHS
 
 RECENT_BLOCKS: Final = 256
 """The number of most recently added blocks that stay in memory."""
@@ -246,7 +247,10 @@ class PagedTree(BlockTree):
         return gone
 
     def page_out(self) -> list[Digest]:
-        """Move each long enough run of old blocks to a page, and return their IDs."""
+        """Move each long enough run of old blocks to a page, and return their IDs.
+
+        A page is written and replayed in one step, so it ends before a halt. The epoch after the halt stays in memory.
+        """
         deepest = self._deepest(self.root)
         runs: dict[Digest, list[State]] = {}
         paged = []
@@ -254,10 +258,11 @@ class PagedTree(BlockTree):
             parent = self._leaves[state.id].parent
             run = runs.pop(parent, [])
             starts_epoch = state.checkpoint.block == parent
-            if starts_epoch and len(run) >= PAGE_BLOCKS:
+            follows_halt = state.checkpoint.points.count(parent) > FRESH_EPOCHS
+            if starts_epoch and len(run) >= (1 if follows_halt else PAGE_BLOCKS):
                 paged += self._write(run)
                 run = []
-            if run or starts_epoch:
+            if run or (starts_epoch and not follows_halt):
                 run.append(state)
                 runs[state.id] = run
         self._next_size = len(self._leaves) - len(self._page_of) + PAGE_BLOCKS // 4

@@ -20,7 +20,7 @@ EARLY_MAX: Final = 4 * RANKS
 
 
 class Orphans:
-    """Blocks whose parent is not known yet."""
+    """Blocks that wait for their parent, or for the empty epochs after it."""
 
     def __init__(self) -> None:
         self._blocks: dict[bytes, Block] = {}
@@ -31,6 +31,10 @@ class Orphans:
 
     def __contains__(self, data: bytes) -> bool:
         return data in self._blocks
+
+    def oldest(self) -> Block | None:
+        """Return the block that has waited longest."""
+        return next(iter(self._blocks.values()), None)
 
     def add(self, block: Block, data: bytes) -> None:
         """Add a block with its encoding, evicting the oldest blocks if a limit is exceeded."""

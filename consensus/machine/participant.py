@@ -9,13 +9,14 @@ Invalid input has no effect, is reported once as `RecordRefused` and costs a bou
 Source: docs/internals/protocol.md §2, §6, §7; docs/internals/architecture.md.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 from consensus.blocks.actions import (
     BuildPayload,
     ConsensusAction,
+    EmptyEpochs,
     ExecutePayload,
     FetchBlocks,
     Keep,
@@ -106,6 +107,10 @@ class ConsensusParticipant:
         self._full: set[Digest] = set()
         """The blocks that have no space for another report. Used only for membership tests."""
         self._orphans = Orphans()
+        self._distant = Orphans()
+        """Blocks that follow their parent by more empty epochs than one step can process."""
+        self._loaded: list[ConsensusAction] | None = None
+        """The actions that `load` leaves for `start`."""
         self._unplaced: dict[tuple[int, NodeId], SignedVote] = {}
         """Votes for checkpoints that are not known yet, at most one per voter and epoch."""
         self._early = EarlyBlocks()
@@ -132,23 +137,29 @@ class ConsensusParticipant:
         """Return the slot that contains a time, or 0 before the genesis."""
         return max(0, (now - self.began) // self.params.slot_ms)
 
-    def start(self, now: Millis) -> list[ConsensusAction]:
-        """Replay the stored blocks and schedule the next slot. Call this once, before any other method."""
+    def load(self, now: Millis) -> Iterator[EmptyEpochs | None]:
+        """Replay the stored blocks, yielding after each block and each batch of empty epochs."""
         self._slot = self.slot_at(now)
         if self.own is not None:
             signed = {key: row for key, row in self._rows.items() if key[0] == "journal"}
             self.signatory = Signatory(self.spec, self.own, signed, self._slot)
             membership = self._stored(POOL_TABLE, self.spec.network)
             self.pool_signer = PoolSigner(self.rules, self.signatory, self.pools, membership)
-        kept: list[ConsensusAction] = [] if self.signatory is None else self.signatory.start()
-        kept += self._replay()
-        kept = [one for one in kept + self._follow(self._slot) if isinstance(one, Keep)]
+        self._loaded = [] if self.signatory is None else [*self.signatory.start()]
+        yield from self._replay(self._loaded)
+
+    def start(self, now: Millis) -> list[ConsensusAction]:
+        """Schedule the next slot. Call this once, before any other method but `load`, which is otherwise run here."""
+        for _ in self.load(now) if self._loaded is None else ():
+            pass
+        self._slot = self.slot_at(now)
+        kept = [one for one in (self._loaded or []) + self._follow(self._slot) if isinstance(one, Keep)]
         self._epoch = self._slot // self.params.hour_slots  # blocks stored before the clock was set back may be later
-        self._rows = {}
+        self._rows, self._loaded = {}, []
         return [*kept, Wake(("slot", self._slot + 1), self.start_of(self._slot + 1)), *self._approach(now)]
 
-    def _replay(self) -> list[ConsensusAction]:
-        """Rebuild the tree from the stored pages and blocks, in the order of their slots."""
+    def _replay(self, out: list[ConsensusAction]) -> Iterator[EmptyEpochs | None]:
+        """Rebuild the tree from the stored pages and blocks, in the order of their slots. Append actions to `out`."""
         pages, unchecked = self.tree.stored_pages(
             row for key, row in self._rows.items() if key[0] == "branches" and row
         )
@@ -158,7 +169,7 @@ class ConsensusParticipant:
         rows.update((("branches", (name,)), b"") for name in unchecked)
         stored: list[BlockPage | tuple[Block, bytes]] = [*pages, *self.finalised.past.stored_blocks(rows)]
         # The normal sync brings back a damaged block that is not final, unless the peers have abandoned its branch.
-        out: list[ConsensusAction] = [
+        out += [
             Keep(table, (name,), None)
             for name in self.stored_blocks.damaged
             if rows.get(("branches", (name,))) == b"" and self._stored("heights", name) is None
@@ -169,17 +180,22 @@ class ConsensusParticipant:
                 self.tree.attach(one)
                 self._head = None
             else:
-                out += self._replay_block(*one)
-        return out
+                yield from self._replay_block(*one, out)
 
-    def _replay_block(self, block: Block, data: bytes) -> list[ConsensusAction]:
+    def _replay_block(self, block: Block, data: bytes, out: list[ConsensusAction]) -> Iterator[EmptyEpochs | None]:
         header = block.header
         parent = None if block_id(header, self.spec.network) in self.tree else self.tree.state(header.parent)
-        out = [] if parent is None or is_stalled(parent) else self._follow(header.slot)
+        if parent is not None and not is_stalled(parent):
+            out += self._follow(header.slot)
         if parent is not None and header.parent in self.tree:  # finality may just have removed it
+            while not self._known.is_near(parent, header.slot):
+                yield self._known.approach(parent, header.slot)
             with suppress(InvalidBlockError):  # a later release may reject a stored block: resync from peers
-                self._join(block, data, extend(self.rules, parent, block), is_late=False)
-        return out + (self._page_out() if self.tree.is_full else [])
+                state = extend(self.rules, self._known.latest_state(parent, header.slot), block)
+                self._join(block, data, state, is_late=False)
+        if self.tree.is_full:
+            out += self._page_out()
+        yield None
 
     def wake(self, now: Millis, key: tuple[str | int, ...]) -> list[ConsensusAction]:
         """Handle the timer that a `Wake` action set."""
@@ -194,6 +210,8 @@ class ConsensusParticipant:
                 return self._on_pool_timer(slot)
             case ("approach",):
                 return self._approach(now)
+            case ("distant",):
+                return self._approach_distant(now)
             case _:
                 return self._on_early(now)
 
@@ -204,7 +222,7 @@ class ConsensusParticipant:
         following = self._slot + 1
         out: list[ConsensusAction] = [Wake(("slot", following), self.start_of(following))]
         if self._slot != slot:
-            return out  # the computer was suspended and the slot is over
+            return out + self._approach(now)  # the computer was suspended and the slot is over
         out += self._follow(slot)
         head = self.head()
         if self.is_behind:
@@ -228,11 +246,17 @@ class ConsensusParticipant:
         return not self._known.is_near(self._head or self.head(), self._slot)
 
     @property
+    def is_approaching(self) -> bool:
+        """Whether this node is working through empty epochs after its head, towards the present or a waiting block."""
+        waiting = self._distant.oldest()
+        return self.is_behind or (waiting is not None and waiting.header.parent == self.head().id)
+
+    @property
     def is_syncing(self) -> bool:
         """Whether this node lags by more than an epoch, and has received blocks that it has not applied yet."""
         old = self._slot - self.params.hour_slots
         oldest = min([self._slot, *(state.slot for _, _, state, _ in self._executing.values())])
-        return oldest < old or (bool(self._orphans or self._catching) and self.head().slot < old)
+        return oldest < old or (bool(self._orphans or self._distant or self._catching) and self.head().slot < old)
 
     def _approach(self, now: Millis) -> list[ConsensusAction]:
         """Process one batch of empty epochs. The node performs no duties until it has caught up."""
@@ -240,8 +264,21 @@ class ConsensusParticipant:
             return []
         if self._executing:  # during a replay, each new head would discard the result
             return [Wake(("approach",), Millis(now + self.params.slot_ms // 4))]
-        self._known.approach(self.head(), self._slot)
-        return [Wake(("approach",), Millis(now + EMPTY_PAUSE_MS))]
+        progress = self._known.approach(self.head(), self._slot)
+        report = [] if self._distant else [Notify(progress)]
+        return [*report, Wake(("approach",), Millis(now + EMPTY_PAUSE_MS))]
+
+    def _approach_distant(self, now: Millis) -> list[ConsensusAction]:
+        """Process one batch of the empty epochs before a waiting block, or else that block. Duties continue."""
+        if (block := self._distant.oldest()) is None:
+            return []
+        out: list[ConsensusAction] = [Wake(("distant",), Millis(now + EMPTY_PAUSE_MS))]
+        parent = self.tree.state(block.header.parent)
+        if parent is not None and not self._known.is_near(parent, block.header.slot):
+            return [Notify(self._known.approach(parent, block.header.slot)), *out]
+        for sibling, data in self._distant.take(block.header.parent):
+            out += self._process_block(now, sibling, data, None)[1]
+        return out
 
     def set_clock_status(self, *, is_on_time: bool) -> None:
         """Record whether the local clock agrees with the network. Signing requires this; it is assumed initially."""
@@ -425,7 +462,7 @@ class ConsensusParticipant:
         """Return the state and slot of the next possible block. Ignore the newest votes: a new head costs O(blocks)."""
         head = self._head or self.head()
         if self.is_behind:
-            slot = self._known.latest_state(head).slot + 1
+            slot = self._known.latest_state(head, self._slot).slot + 1
             return self._known.at(head, slot), slot
         slot = max(self._slot, head.slot + 1)
         return self._known.at(head, slot), slot
@@ -442,7 +479,7 @@ class ConsensusParticipant:
             start = vote.target_hour * self.params.hour_slots
             ours = checkpoint_at_epoch(self.next()[0], vote.target_hour)
             state = self.tree.state(vote.target) if is_signed or (ours and ours.block == vote.target) else None
-            if state is None or state.slot >= start:
+            if state is None or state.slot >= start or not self._known.is_near(state, start):
                 return None
             self._views[key] = self._known.at(state, start)
         return self._views[key]
@@ -495,6 +532,7 @@ class ConsensusParticipant:
         if (
             name in self.tree
             or data in self._orphans
+            or data in self._distant
             or name in {execution[2].id for execution in self._executing.values()}
         ):
             return Acceptance.IGNORE, []
@@ -508,6 +546,9 @@ class ConsensusParticipant:
                 return Acceptance.IGNORE, []  # the block is already final or never can be
             self._orphans.add(block, data)
             return Acceptance.IGNORE, [] if peer is None else [FetchBlocks(peer, self.block_locator())]
+        if not self._known.is_near(parent, header.slot):
+            self._distant.add(block, data)
+            return Acceptance.IGNORE, [Wake(("distant",), now)]
         state = self._known.after(parent, block, name)
         if isinstance(state, InvalidBlockError):
             rules = {self.spec.rules_at(slot // self.params.hour_slots) for slot in (parent.slot, header.slot)}
@@ -625,7 +666,9 @@ class ConsensusParticipant:
         if not self.tree.load_finality(self.head().id):
             self._head = None
             return []
-        rows, gone = self.finalised.advance(self.tree, self.head(), self._known.at)
+        root = self.tree.state(final.block)
+        is_near = root is not None and self._known.is_near(root, final.hour * self.params.hour_slots)
+        rows, gone = self.finalised.advance(self.tree, self.head(), self._known.at if is_near else None)
         self._head = None
         self._orphans.forget(self.tree.parent(final.block).slot)
         self._forget_blocks(gone)

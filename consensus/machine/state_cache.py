@@ -4,13 +4,15 @@ A simulation shares one cache among all its nodes. A real node clears its cache 
 peers can cause new entries. Validation failures are cached too, without the block itself.
 
 Progress through the empty epochs after a block is retained for longer. After a year-long halt, a network has nine
-thousand of them to process, and a devnet half a million. `approach` processes them in batches.
+thousand of them to process, and a devnet half a million. `approach` processes them in batches, and callers
+of `at` and `after` ask `is_near` first.
 """
 
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from consensus.blocks.actions import EmptyEpochs
 from consensus.blocks.block import Block
 from consensus.blocks.inclusion import InvalidBlockError, Rules
 from consensus.blocks.state import State, at_slot, leaders
@@ -26,6 +28,8 @@ EMPTY_PAUSE_MS: Final = 5
 """The pause between batches, so that catching up after a long halt does not block other tasks."""
 FOLLOWED_MAX: Final = 64
 """The maximum number of blocks for which progress through empty epochs is retained."""
+RECENT_STATES: Final = 4
+"""How many of a block's last computed epochs are retained, besides the furthest. Votes name the epochs before it."""
 
 
 class StateCache:
@@ -34,8 +38,8 @@ class StateCache:
     def __init__(self, rules: Rules) -> None:
         self._rules = rules
         self._known: dict[Any, Any] = {} if rules.shared is None else rules.shared
-        self._followed: dict[Digest, State] = {}
-        """For each block, the state at the start of the last empty epoch reached after it."""
+        self._followed: dict[Digest, list[State]] = {}
+        """For each block, states at the start of some of the empty epochs after it, in the order of their use."""
 
     def __len__(self) -> int:
         return len(self._known)
@@ -48,26 +52,29 @@ class StateCache:
             state = self._memoize(("at", state.id, first), partial(self._epoch_after, state, first))
         return self._memoize(("at", state.id, slot), partial(at_slot, spec, state, slot))
 
-    def latest_state(self, state: State) -> State:
-        """Return the latest state computed so far while advancing from a block through epochs without blocks."""
-        return self._followed.get(state.id, state)
+    def latest_state(self, state: State, slot: int) -> State:
+        """Return the latest state before `slot` that was computed while advancing a block through empty epochs."""
+        earlier = (known for known in self._followed.get(state.id, ()) if known.slot < slot)
+        return max(earlier, key=lambda known: known.slot, default=state)
 
     def is_near(self, state: State, slot: int) -> bool:
         """Return whether the state at `slot` is cheap to compute: at most EMPTY_EPOCHS blockless epochs remain."""
         size = self._rules.spec.params.hour_slots
-        return slot // size <= self.latest_state(state).slot // size + EMPTY_EPOCHS
+        return slot // size <= self.latest_state(state, slot).slot // size + EMPTY_EPOCHS
 
-    def approach(self, state: State, slot: int) -> None:
+    def approach(self, state: State, slot: int) -> EmptyEpochs:
         """Advance a block's state towards `slot` by up to EMPTY_EPOCHS empty epochs, and cache the progress."""
         size = self._rules.spec.params.hour_slots
-        self._epoch_after(state, min(slot // size, self.latest_state(state).slot // size + EMPTY_EPOCHS) * size)
+        epoch = min(slot // size, self.latest_state(state, slot).slot // size + EMPTY_EPOCHS)
+        return EmptyEpochs(state.slot, self._epoch_after(state, epoch * size).slot, slot)
 
     def _epoch_after(self, state: State, first: int) -> State:
-        """Return the state at the first slot of an epoch, resuming from the last state reached."""
-        known = self.latest_state(state)
-        made = at_slot(self._rules.spec, known if known.slot < first else state, first)
-        self._followed.pop(state.id, None)
-        self._followed[state.id] = max(known, made, key=lambda one: one.slot)
+        """Return the state at the first slot of an epoch, resuming from the last state reached before it."""
+        made = at_slot(self._rules.spec, self.latest_state(state, first), first)
+        states = [*(known for known in self._followed.pop(state.id, ()) if known.slot != made.slot), made]
+        furthest = max(states, key=lambda known: known.slot)
+        self._followed[state.id] = [known for known in states[:-RECENT_STATES] if known is furthest]
+        self._followed[state.id] += states[-RECENT_STATES:]
         if len(self._followed) > FOLLOWED_MAX:
             del self._followed[next(iter(self._followed))]
         return made

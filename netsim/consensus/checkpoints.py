@@ -215,7 +215,7 @@ class KeepsHistory(Check):
 
 
 def _position(node: ConsensusParticipant) -> TrustedBlock:
-    return last_final(node.spec, node.finalised, node.tree)
+    return last_final(node.finalised)
 
 
 def _final_block(node: ConsensusParticipant, height: int) -> bytes | None:

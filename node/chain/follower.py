@@ -15,11 +15,12 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import trio
 
-from consensus.blocks.actions import BuildPayload, ExecutePayload, NewBlock
+from consensus.blocks.actions import BuildPayload, EmptyEpochs, ExecutePayload, NewBlock
 from consensus.blocks.block import GENESIS_PAYLOAD, read_block
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
+from consensus.machine.state_cache import EMPTY_PAUSE_MS
 from consensus.reasons import Acceptance
 from node.chain import oracle_updates
 from node.chain.contract_calls import Order, mint
@@ -118,6 +119,9 @@ class Chain:
         """With more blocks than this to execute, a checkpoint is preferred."""
         self.wait_for_turn: Callable[[int | None], Awaitable[None]] = _at_once
         """Awaited with a block's slot before it is executed, and with None before a long rebuild of the accounts."""
+        self.on_empty_epochs: Callable[[EmptyEpochs], None] = lambda _step: None
+        """Called with the progress of `load`."""
+        self.load_steps = 0
         self.lacks_state = False
         """Whether the node is up without its account state, and executes no new blocks."""
         self.can_rebuild = True
@@ -126,6 +130,14 @@ class Chain:
         host.on_fact(BuildPayload, self._asked.send_nowait)
         host.on_fact(NewBlock, lambda _fact: self._stirred.set())
         host.on_fact(Delivered, self._on_delivered)
+
+    async def load(self) -> None:
+        """Replay the stored blocks without blocking other tasks. Call this before the host starts."""
+        for step in self.participant.load(self._host.clock.now()):
+            self.load_steps += 1
+            if step is not None:
+                self.on_empty_epochs(step)
+            await trio.sleep(0 if step is None else EMPTY_PAUSE_MS / 1000)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, reporting startup once the executor has caught up. The host must already be running."""
@@ -367,7 +379,7 @@ class Chain:
     @property
     def catching_up(self) -> tuple[int, int, int] | None:
         """The starting, current and highest possible block numbers while syncing, and otherwise None."""
-        if not self.participant.is_behind:
+        if not self.participant.is_approaching:
             return None
         head = self.participant.head()
         return self._began, head.height, head.height + self.participant.slot_at(self._host.clock.now()) - head.slot

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
+from node.appliance.notify import extend_once
 from node.daemon import host_events
 from node.daemon.context import DaemonContext, Rows
 from node.daemon.features.chain_features import AnchoringFeature, ChainFeature, RpcFeature
@@ -118,14 +119,17 @@ class Daemon(DaemonContext):
         self._features.append(requests)
 
     def start_progress(self) -> int:
-        """Return a number that grows while start-up is recounting replicas or executing blocks."""
-        return self._replica_feature.recounted + (0 if self.chain is None else self.chain.executor.answered)
+        """Return a number that grows while start-up is recounting replicas, or loading or executing blocks."""
+        chain = self.chain
+        return self._replica_feature.recounted + (0 if chain is None else chain.load_steps + chain.executor.answered)
 
     async def run(self, *, task_status: trio.TaskStatus[tuple[bytes, ...]] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled. Report the node's addresses to `task_status` once it is up."""
         async with trio.open_nursery() as nursery:
             self.control.starting = True  # serve recorders now, without waiting for the chain to load
             await nursery.start(self.control.serve)
+            if self.chain is not None:
+                await self.chain.load()
             tasks = SupervisedTasks(nursery, self.parts)
             for feature in self._features:
                 await feature.start(tasks)
@@ -145,9 +149,9 @@ async def build(
     onion: RotatingOnion | None = None,
 ) -> Daemon:
     """Build a daemon without starting it. `parts` carries over the failure counts of this process's earlier daemons."""
-    is_installed = await install_fetched(opened.home, opened.store, log)
+    is_installed = await install_fetched(opened.home, opened.store, log, extend_once)
     rows = await load(opened.store, TABLES)
-    followed = StoredChain(rows, opened.store.peek).followed_terms(terms)
+    followed = await trio.to_thread.run_sync(StoredChain(rows, opened.store.peek).followed_terms, terms)
     if followed != terms:
         log.error(
             "upgrade.missed",

@@ -37,6 +37,7 @@ from node.overlay.machine import (
     Finished,
     Machine,
     Noted,
+    PeerUp,
     Persist,
     Send,
     SetTimer,
@@ -141,12 +142,12 @@ class Host:
     # Steps
 
     def deliver(self, event: Event) -> None:
-        """Pass an event to the state machine immediately."""
+        """Pass an event to the state machine immediately. A `PeerUp` then also goes to the handlers of `on_fact`."""
         if self.running and self.handling is None:  # a failed state machine receives no further events
             self.handling = event
             actions = self.machine.handle(self.clock.now(), event)
             self.handling = None
-            self._apply(actions)
+            self._apply([*actions, Noted(event)] if type(event) is PeerUp else actions)
 
     def step(self, call: Callable[[Millis], Sequence[Action]]) -> None:
         """Call a state machine method other than `handle`, such as `start`, and perform its actions."""

@@ -31,7 +31,7 @@ class History:
         self.finals = []
         for epoch in range(1, 49):
             cluster.run(epoch * ERAS.hour_slots)
-            self.finals.append(last_final(cluster.spec, self.participant.finalised, self.participant.tree))
+            self.finals.append(last_final(self.participant.finalised))
         self.checkpoint = accept(cluster.spec, sections(cluster.up[0].stored), verify)
 
     def headers(self, *heights):

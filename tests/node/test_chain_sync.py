@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from consensus.blocks.actions import BeginsLater, NewBlock
+from consensus.blocks.actions import BeginsLater, EmptyEpochs, NewBlock
 from consensus.history.trusted_block import TrustedBlock
 from consensus.params import MAINNET
 from consensus.records import pack, unpack
@@ -21,14 +21,16 @@ from node.joining.checkpoint import read_checkpoint
 from node.joining.link import JoinLink, is_wrapped_link, read_link
 from node.joining.sync import worker
 from node.joining.sync.download import download, download_path
-from node.joining.sync.install import FILE_BYTES_MAX, MEMORY_PER_BYTE, WorkerOutcome
+from node.joining.sync.install import FILE_BYTES_MAX, WorkerOutcome
 from node.joining.sync.protocol import PIECE_BYTES, CheckpointOffer, SyncRequest, Wanted, ask_peer
 from node.joining.sync.server import RATE_BYTES_PER_S, TRANSFERS_MAX, SyncServer
+from node.joining.sync.sync_machine import AttemptResult
 from node.joining.sync.syncer import STUCK_S, ChainSyncer
 from node.joining.sync.trusted_block import write_trusted_block
 from node.net import loopback
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.network_file import Carrier
+from node.overlay.machine import PeerUp
 
 PEER = b"\1" * 32
 PLAIN = JoinLink(bytes(20), Carrier.LOOPBACK, (loopback.address(4001),))
@@ -137,12 +139,10 @@ async def test_node_replays_from_released_peers_and_tells_progress_from_being_st
     ("size", "words"),
     [
         (FILE_BYTES_MAX + 1, "exceeds 2.1 GB"),
-        (PIECE_BYTES + 1, "over half of its memory"),
         (PIECE_BYTES, "stopped sending"),
     ],
 )
 async def test_oversized_checkpoint_is_not_downloaded(tmp_path, autojump_clock, monkeypatch, nursery, size, words):
-    monkeypatch.setattr("node.joining.sync.syncer.worker_memory", lambda: MEMORY_PER_BYTE * PIECE_BYTES)
     monkeypatch.setattr("node.joining.sync.syncer.download", AsyncMock(return_value=False))
     responses = {
         Wanted.POSITION: TrustedBlock(330, 9_900, PEER, PEER),
@@ -266,5 +266,44 @@ async def test_checkpoint_is_fetched_only_if_it_helps(tmp_path, autojump_clock, 
         events[BeginsLater](BeginsLater(PEER, 9_000))
     if "caught up" in state:
         events[NewBlock](Mock(slot=10_000))
-    await syncer._attempt()
-    assert (syncer._may_replay, syncer._fetch.called) == (replays, not replays)
+    result = await syncer._attempt()
+    assert (result is AttemptResult.REPLAY, syncer._fetch.called) == (replays, not replays)
+
+
+async def test_empty_epochs_show_progress_however_long_they_take(tmp_path, autojump_clock):
+    syncer, _, events = newcomer(tmp_path, None)
+    syncer.problem()
+    for reached in range(0, 2_501, 10):
+        await trio.sleep(4)
+        events[EmptyEpochs](EmptyEpochs(0, reached, 10_000))
+    assert trio.current_time() > STUCK_S
+    problem = syncer.problem()
+    assert (problem["cause"], problem["percent"], problem["left_s"]) == ("behind", 25, 3_000)
+    assert syncer._log.info.call_count == 84
+    syncer._log.info.assert_called_with("chain.catching_up", percent=25, left_s=3_000)
+    syncer._participant.is_approaching = False
+    assert syncer.problem()["cause"] == "behind"
+
+
+async def test_waiting_node_sleeps_until_a_peer_connects(tmp_path, autojump_clock, nursery):
+    syncer, chain, events = newcomer(tmp_path, AsyncMock(side_effect=PeerRejectedError("unknown protocol")))
+    peers = syncer._peers = Mock(return_value=[])
+    nursery.start_soon(syncer.run)
+    nursery.start_soon(chain.wait_for_turn, 1)
+    await trio.sleep(30)
+    assert peers.call_count == 1
+    peers.return_value = [bytes([number]) * 32 for number in range(3)]
+    events[PeerUp](PeerUp(PEER, True))
+    with trio.fail_after(0.01):
+        await chain.wait_for_turn(1)
+
+
+async def test_second_long_stop_prefers_a_checkpoint_again(tmp_path, autojump_clock, nursery):
+    syncer, chain, _ = newcomer(tmp_path, None)
+    syncer._attempt = AsyncMock(return_value=AttemptResult.REPLAY)
+    nursery.start_soon(syncer.run)
+    chain.participant.head().slot = 10_000
+    for attempts in (1, 2):
+        await chain.wait_for_turn(1)
+        await trio.sleep(3_600)
+        assert syncer._attempt.call_count == attempts

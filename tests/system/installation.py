@@ -77,12 +77,12 @@ if {"run", "serve"} & {*sys.orig_argv}:
 """
 """A sitecustomize module for the two services. Otherwise the first health check alone would take five minutes."""
 _NEWCOMER: Final = """
-import inspect, pathlib, runpy, sys
-from node.joining.sync.syncer import ChainSyncer
+import pathlib, runpy, sys
+from node.joining.sync.sync_machine import SyncMachine
 
-assert "self._may_replay" in inspect.getsource(ChainSyncer)
+assert isinstance(SyncMachine.may_replay, property)
 log = pathlib.Path(sys.argv[-1], "log")
-ChainSyncer._may_replay = property(lambda _: "checkpoint.installed" in log.read_text(), lambda *_: None)
+SyncMachine.may_replay = property(lambda _: "checkpoint.installed" in log.read_text())
 runpy.run_module("node", run_name="__main__")
 """
 """A daemon that waits for a checkpoint. It would replay so short a chain if none were final when it first asks."""

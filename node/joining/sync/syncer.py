@@ -1,4 +1,4 @@
-"""The choice between replaying blocks and fetching a checkpoint, and the report on a node that is behind.
+"""The driver of `SyncMachine`: its attempts to fetch a checkpoint, and the report on a node that is behind.
 
     a block far in the past ───────┐
     every peer has pruned ours ────┼─→ compare the peers ──→ download ──→ verify ──→ restart the daemon, install
@@ -14,8 +14,7 @@ from typing import Final
 
 import trio
 
-from consensus.backoff import RetryDelays
-from consensus.blocks.actions import BeginsLater, NewBlock, NewFinal
+from consensus.blocks.actions import BeginsLater, EmptyEpochs, NewBlock, NewFinal
 from consensus.blocks.block import block_id
 from consensus.history.catchup import replayable
 from consensus.history.paged_tree import STALLED_EPOCHS
@@ -27,13 +26,15 @@ from node.exits import reason
 from node.files.failures import clear_failure, load_failures, reporting_failure
 from node.home.data_directory import Home
 from node.joining.sync.download import discard_download, download, download_path, verify_download
-from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, MEMORY_PER_BYTE, WorkerOutcome, worker_memory
+from node.joining.sync.install import FILE_BYTES_MAX, INSTALLATION, WorkerOutcome
 from node.joining.sync.progress import SyncProgress, describe_progress
 from node.joining.sync.protocol import CheckpointOffer, HeaderPage, SyncRequest, Wanted, ask_peer
+from node.joining.sync.sync_machine import AttemptResult, SyncMachine, SyncPhase
 from node.joining.sync.trusted_block import read_trusted_block, write_trusted_block
 from node.net.host import Host
 from node.net.swarm import Swarm
 from node.network_spec.calls import OwnProblem
+from node.overlay.machine import PeerUp
 from node.runtime.log import EventLog
 from node.text.console import format_time, size, span
 
@@ -42,6 +43,7 @@ COMPARED_PEERS: Final = 3
 ASKED_PEERS: Final = 8
 STUCK_S: Final = 600
 """A replay that adds no block for this long is stuck."""
+LOG_PROGRESS_S: Final = 10
 _LOAD: Final = "stop it and run `lucid-node checkpoint load FILE` with a file from a member that you trust"
 _INVITE: Final = "ask a member that you trust for a new invitation, and run `lucid-node network join LINK`"
 
@@ -76,19 +78,25 @@ class ChainSyncer:
         """Awaited before a returning node skips blocks."""
         self.accepted = trio.Event()
         """Set when a checkpoint waits for the next daemon to install it."""
+        self._machine = SyncMachine(self._slot_s)
         self._stirred = trio.Event()
+        """Set when `run` must look at the machine again."""
+        self._turn = trio.lowlevel.ParkingLot()
+        """The task that waits to execute a block."""
         self._finalised = trio.Event()
-        self._may_replay = False
-        self._is_far_behind = False
-        self._has_conflict = False
         self._gap: BeginsLater | None = None
         self._problem: OwnProblem | None = None
         self._wrong_chain: OwnProblem | None = None
         self._replay: SyncProgress | None = None
         self._has_replayed = False
+        self._empty_epochs: tuple[EmptyEpochs, SyncProgress] | None = None
+        self._next_log = -math.inf
         self._invalid: dict[NodeId, bytes] = {}
         """The last invalid file of each connected peer, which is not downloaded again."""
         chain.wait_for_turn = self._wait_for_turn
+        chain.on_empty_epochs = self._on_empty_epochs
+        host.on_fact(EmptyEpochs, self._on_empty_epochs)
+        host.on_fact(PeerUp, self._on_peer)
         host.on_fact(BeginsLater, self._on_gap)
         host.on_fact(NewBlock, self._on_block)
         host.on_fact(NewFinal, lambda _fact: self._finalised.set())
@@ -104,13 +112,37 @@ class ChainSyncer:
     def _on_gap(self, gap: BeginsLater) -> None:
         self._log.info("chain.begins_later", peer=gap.peer, slot=gap.slot)
         self._gap = gap
+        if self._is_cut_off:
+            self._machine.on_gap(trio.current_time())
+            self._stirred.set()
+
+    def _on_peer(self, _peer: PeerUp) -> None:
+        self._machine.on_peer_connected()
         self._stirred.set()
 
+    def _on_empty_epochs(self, step: EmptyEpochs) -> None:
+        if self._is_replaying:  # its next block will probably make this work unnecessary
+            return
+        last, progress = self._empty_epochs or (None, SyncProgress(step.reached))
+        if last is not None and (last.since != step.since or last.reached > step.reached):
+            progress = SyncProgress(step.reached)
+        progress.advance(step.reached)
+        self._empty_epochs = step, progress
+        self._replay = None
+        self._log_progress(*progress.estimate(step.goal, start=step.since))
+
+    def _log_progress(self, percent: int, left_s: int | None) -> None:
+        if left_s is not None and trio.current_time() >= self._next_log:
+            self._next_log = trio.current_time() + LOG_PROGRESS_S
+            self._log.info("chain.catching_up", percent=percent, left_s=left_s)
+
     def _on_block(self, block: NewBlock) -> None:
+        self._empty_epochs = None
         self._has_replayed = block.slot < self._slot - self._epoch_slots
         if self._has_replayed:
             self._replay = self._replay or SyncProgress(block.slot)
             self._replay.advance(block.slot)
+            self._log_progress(*self._replay.estimate(self._slot))
         else:
             self._replay = None
             self._prefers_replay = False
@@ -118,23 +150,28 @@ class ChainSyncer:
     async def _wait_for_turn(self, slot: int | None) -> None:
         """Delay executing a block, or rebuilding the accounts (None), while a checkpoint may replace that work."""
         is_far = slot is None or self._slot - slot > self._chain.replay_max
-        if is_far and not self._may_replay:
-            self._is_far_behind = True
-            self._stirred.set()
-        while self._wrong_chain or self.accepted.is_set() or (is_far and not self._may_replay):  # noqa: ASYNC110
-            await trio.sleep(0.2)
+        while self._wrong_chain or self.accepted.is_set() or (is_far and not self._machine.may_replay):
+            if is_far:
+                self._machine.on_old_block(trio.current_time())
+                self._stirred.set()
+            await self._turn.park()
 
     # ------------------------------------------------------------------ the report
 
+    @property
+    def _is_replaying(self) -> bool:
+        return self._has_replayed and self._replay is not None and self._replay.idle_s < min(60, 5 * self._slot_s)
+
     def problem(self) -> OwnProblem | None:
         """Return how far this node has caught up, or why it cannot. Return None if it follows the chain."""
-        is_advancing = (
-            self._has_replayed and self._replay is not None and self._replay.idle_s < min(60, 5 * self._slot_s)
-        )
-        if self._wrong_chain or (self._problem and not is_advancing):
+        if self._wrong_chain or (self._problem and not self._is_replaying):
             return self._wrong_chain or self._problem
         if self._chain.lacks_state:
             return _catching_up("by rebuilding its account state")
+        if self._empty_epochs and self._participant.is_approaching:
+            step, progress = self._empty_epochs
+            since = format_time(self._participant.start_of(step.since))
+            return _catching_up(f"from {since}", progress.estimate(step.goal, start=step.since))
         if not self._participant.is_syncing:
             return None
         slot = self._participant.head().slot
@@ -168,6 +205,7 @@ class ChainSyncer:
             elif not self._is_lagging and final.hour >= (trusted.epoch if trusted else 0) + SNAPSHOT_EPOCHS:
                 with reporting_failure(self._home.path, "final-block", "the last final block cannot be saved"):
                     await trio.to_thread.run_sync(write_trusted_block, self._home, self._network, self._position())
+            self._turn.unpark_all()
             with trio.move_on_after(self._slot_s if self._wrong_chain else math.inf):
                 await self._finalised.wait()
 
@@ -197,44 +235,59 @@ class ChainSyncer:
             self._stop(failure, "check its disk and memory; it tries again by itself")
             await trio.sleep(5 * self._slot_s)
             clear_failure(self._home.path, INSTALLATION)
-        while True:
-            self._problem = None
-            await self._stirred.wait()
-            self._stirred = trio.Event()
-            delays = RetryDelays(min(5, self._slot_s), 2 * self._slot_s)
-            while self._is_far_behind or self._is_cut_off or self._chain.lacks_state:
-                try:
-                    await self._attempt()
-                except OSError as error:
-                    self._may_replay = True
-                    self._stop(f"it cannot store a checkpoint ({reason(error)})", "check its disk and free some space")
-                if self.accepted.is_set():
-                    return
-                await trio.sleep(delays.next())
-            discard_download(self._home)
+        self._problem = None
+        machine = self._machine
+        while machine.phase is not SyncPhase.INSTALLING:
+            if machine.phase in {SyncPhase.COMPARING, SyncPhase.FETCHING}:
+                result = await self._attempt_or_replay()
+                machine.on_result(trio.current_time(), result)
+                self._turn.unpark_all()
+            elif machine.phase is SyncPhase.GATHERING:
+                await self._gather()
+            else:
+                await self._wait_for_event()
 
-    async def _attempt(self) -> None:
+    async def _gather(self) -> None:
+        self._problem = _catching_up("by asking its peers for a checkpoint")
+        if len([*self._peers()]) >= (1 if read_trusted_block(self._home, self._network) else COMPARED_PEERS):
+            self._machine.on_enough_peers()
+        else:
+            await self._wait_for_event()
+
+    async def _wait_for_event(self) -> None:
+        self._stirred = trio.Event()
+        with trio.move_on_at(self._machine.deadline):
+            await self._stirred.wait()
+        if trio.current_time() >= self._machine.deadline:
+            is_far = self._slot - self._participant.head().slot > self._chain.replay_max
+            self._machine.on_timer(is_behind=is_far or self._is_cut_off or self._chain.lacks_state)
+            if self._machine.phase is SyncPhase.FOLLOWING:
+                self._problem = None
+                discard_download(self._home)
+
+    async def _attempt_or_replay(self) -> AttemptResult:
+        try:
+            return await self._attempt()
+        except OSError as error:
+            self._stop(f"it cannot store a checkpoint ({reason(error)})", "check its disk and free some space")
+            return AttemptResult.ACCEPTED if self.accepted.is_set() else AttemptResult.REPLAY
+
+    async def _attempt(self) -> AttemptResult:
         trusted = read_trusted_block(self._home, self._network)
-        if self._problem is None and not self._may_replay:
-            self._problem = _catching_up("by asking its peers for a checkpoint")
-            with trio.move_on_after(min(60, 5 * self._slot_s)):
-                while len([*self._peers()]) < (1 if trusted else COMPARED_PEERS):  # noqa: ASYNC110
-                    await trio.sleep(0.2)
         positions = await self._positions()
-        if self._has_conflict and not positions:  # silence does not resolve it
-            return
+        if self._machine.last_result is AttemptResult.CONFLICT and not positions:
+            return AttemptResult.CONFLICT
         own = self._position()
         references = [*dict.fromkeys(positions.values())] if trusted is None else [trusted]
         if trusted is not None and own.height >= trusted.height:
             references = [own]
         dissenters = {peer: at for peer, at in positions.items() if await self._dissents(peer, at, references)}
         agreeing = {peer: at for peer, at in positions.items() if peer not in dissenters}
-        self._has_conflict = bool(dissenters) and (trusted is None or not agreeing)
-        if self._has_conflict:
+        if dissenters and (trusted is None or not agreeing):
             self._report_conflict(next(iter(dissenters)), trusted and references[0])
-        else:
-            rival = None if references == [own] else await self._find_rival(own, dissenters)
-            await self._seek(agreeing, references, rival)
+            return AttemptResult.CONFLICT
+        rival = None if references == [own] else await self._find_rival(own, dissenters)
+        return await self._seek(agreeing, references, rival)
 
     async def _find_rival(self, own: TrustedBlock, positions: Mapping[NodeId, TrustedBlock]) -> NodeId | None:
         """Return one of these peers whose blocks could attach to this node's own final block."""
@@ -245,20 +298,18 @@ class ChainSyncer:
 
     async def _seek(
         self, agreeing: Mapping[NodeId, TrustedBlock], references: Sequence[TrustedBlock], rival: NodeId | None
-    ) -> None:
+    ) -> AttemptResult:
         """Fetch a checkpoint from one of these peers, or else let the replay go on, unless it could follow `rival`."""
         past_fork = math.inf if rival is None else references[0].height
         lowest = min(self._lowest_useful_height(), past_fork)
         sources = [peer for peer, at in agreeing.items() if at.height >= lowest and self.uses_checkpoints]
         outcomes = await self._try_sources(sources, [*agreeing], past_fork, references)
         if WorkerOutcome.DONE in outcomes:
-            return
-        self._may_replay = rival is None and WorkerOutcome.CONFLICT not in outcomes
-        self._is_far_behind = (
-            not self._may_replay or self._slot - self._participant.head().slot > self._chain.replay_max
-        )
+            return AttemptResult.ACCEPTED
         if not outcomes:
             self._report_waiting(rival, has_sources=bool(sources))
+        is_safe = rival is None and WorkerOutcome.CONFLICT not in outcomes
+        return AttemptResult.REPLAY if is_safe else AttemptResult.UNSAFE
 
     async def _positions(self) -> Mapping[NodeId, TrustedBlock]:
         """Return the last final blocks of some peers that have one."""
@@ -313,9 +364,6 @@ class ChainSyncer:
             outcome = WorkerOutcome.INVALID
             if offer.size > FILE_BYTES_MAX:
                 self._stop(f"the checkpoint of {peer.hex()[:8]} exceeds {size(FILE_BYTES_MAX)}", "update it")
-            elif (needed := MEMORY_PER_BYTE * offer.size) > worker_memory():
-                cause = f"verifying the checkpoint of {peer.hex()[:8]} needs {size(needed)}, over half of its memory"
-                self._stop(cause, f"add memory, or add swap space and then {_LOAD}")
             elif self._invalid.get(peer) != offer.digest:
                 outcome = await self._fetch(peer, offer, peers, references)
             outcomes.add(outcome)
@@ -342,27 +390,20 @@ class ChainSyncer:
     async def _fetch(
         self, peer: NodeId, offer: CheckpointOffer, peers: Sequence[NodeId], references: Sequence[TrustedBlock]
     ) -> WorkerOutcome:
-        self._may_replay = False
+        self._machine.on_offer()
         self._log.info("checkpoint.fetching", peer=peer, height=offer.height, bytes=offer.size)
         is_resumed = download_path(self._home, offer).exists()
-        progress: SyncProgress | None = None
-
-        def report(done: int) -> None:
-            nonlocal progress
-            progress = progress or SyncProgress(done)
-            progress.advance(done)
-            how = f"by fetching a checkpoint of {size(offer.size)}"
-            self._problem = _catching_up(how, progress.estimate(offer.size, start=0))
-
+        report = self._reporter(f"by fetching a checkpoint of {size(offer.size)}", offer.size)
         if not await download(self._home, self._swarm, peer, offer, report):
             self._stop(f"{peer.hex()[:8]} stopped sending its checkpoint", "keep it running, since it tries again")
             return WorkerOutcome.FAILED
-        if self._problem is None or self._problem["cause"] != "stuck":
-            self._problem = _catching_up("by verifying a checkpoint")
+        is_repeated = self._problem is not None and self._problem["cause"] == "stuck"
+        report = (lambda _percent: None) if is_repeated else self._reporter("by verifying a checkpoint", 100)
+        report(0)
         own = self._position()
         trusted = [block for block in dict.fromkeys([own, *references]) if block.height]
         outcome, cause = await verify_download(
-            self._home, self._swarm, [*dict.fromkeys([peer, *peers])], offer, trusted
+            self._home, self._swarm, [*dict.fromkeys([peer, *peers])], offer, trusted, report
         )
         if outcome is WorkerOutcome.DONE and references == [own] and not self._chain.lacks_state:
             await self.before_gap()
@@ -383,8 +424,19 @@ class ChainSyncer:
             discard_download(self._home)
         return outcome
 
+    def _reporter(self, how: str, total: int) -> Callable[[int], None]:
+        """Return a function that reports how much of a piece of work is done."""
+        progress: SyncProgress | None = None
+
+        def report(done: int) -> None:
+            nonlocal progress
+            progress = progress or SyncProgress(done)
+            progress.advance(done)
+            self._problem = _catching_up(how, progress.estimate(total, start=0))
+
+        return report
+
     def _report_conflict(self, peer: NodeId, trusted: TrustedBlock | None) -> None:
-        self._may_replay = False
         if trusted is None:
             self._stop(f"its peers have conflicting final blocks ({peer.hex()[:8]} differs from another)", _INVITE)
         elif trusted.voters:
