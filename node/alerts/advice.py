@@ -347,6 +347,22 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "/backups",
             at_risk=True,
         ),
+        "lease.lapsed": Advice(
+            "This node was away for longer than its lease, so other members may have removed copies of your recordings.",
+            "Keep Lucid running: it copies again what is on this disk. The details name the sessions without a copy.",
+            "/sessions",
+            at_risk=True,
+        ),
+        "replicas.refused": Advice(
+            "A member refuses to store copies of your recordings.",
+            "The Network page shows why, and what to ask for.",
+            "/network",
+        ),
+        "replicas.unrepaired": Advice(
+            "Another member's recordings have too few copies, and the space for repairing them is used up.",
+            "The details name the member that must give their owner a limit of its own, or offer more disk space.",
+            "/network",
+        ),
         "replicas.disk": Advice(
             "The disk on which you store other members' recordings is unplugged or not working.",
             "Plug it in again, and Lucid resumes automatically. If it is broken, the details say how to use another.",
@@ -430,9 +446,9 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "upgrade.missed": Advice(
             "This computer does not follow the network's latest upgrade.",
-            "Install the newer network file, and restart Lucid. "
+            "Install the newer network file from the Network page. "
             "If it is too late for that, ask the voters to upgrade again.",
-            "/settings/network",
+            "/network",
         ),
         "identity.twice": Advice(
             "Lucid is running twice with your keys, for example on a copy of this computer.",
