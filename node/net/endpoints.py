@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from consensus.errors import LucidError
+from node.exits import UnavailableError
 
 Endpoint = Path | tuple[str, int]
 """A Unix socket path, or a literal loopback address and port. Host names are excluded because they need resolving."""
@@ -80,6 +81,28 @@ def format_endpoint(endpoint: Endpoint) -> str:
         return f"unix:{endpoint}"
     host, port = endpoint
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+async def listen_on(endpoint: Endpoint, setting: str, backlog: int = 128) -> trio.SocketListener:
+    """Listen on an endpoint, where port 0 selects a free port. Raises UnavailableError, which names `setting`."""
+    if isinstance(endpoint, Path):
+        listening = trio.socket.socket(socket.AF_UNIX)
+    else:
+        listening = trio.socket.socket(socket.AF_INET6 if ":" in endpoint[0] else socket.AF_INET)
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # after a restart the port is in TIME_WAIT
+    try:
+        await listening.bind(str(endpoint) if isinstance(endpoint, Path) else endpoint)
+        listening.listen(backlog)
+    except OSError as error:
+        listening.close()
+        other = "stop the program that uses it, or " if error.errno == errno.EADDRINUSE else ""
+        raise UnavailableError(
+            f"cannot listen on {format_endpoint(endpoint)} ({error.strerror or error}): {other}change {setting}"
+        ) from error
+    except BaseException:
+        listening.close()
+        raise
+    return trio.SocketListener(listening)
 
 
 async def connect(endpoint: Endpoint, deadline_s: float = math.inf) -> trio.SocketStream:

@@ -8,6 +8,7 @@ from typing import Final
 
 import trio
 
+from node.net.endpoints import listen_on
 from node.net.swarm import PeerUnreachableError
 
 HOST: Final = "127.0.0.1"
@@ -54,11 +55,7 @@ class Loopback:
         task_status: "trio.TaskStatus[tuple[bytes, ...]]",
     ) -> None:
         """Accept streams until cancelled, each in its own task. Pass our address to `task_status`."""
-        socket = trio.socket.socket()
-        # after a restart the port is in TIME_WAIT
-        socket.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)
-        await socket.bind((HOST, self._port))
-        socket.listen(128)
+        listener = await listen_on((HOST, self._port), "network.listen")
         async with trio.open_nursery() as nursery:
-            await nursery.start(trio.serve_listeners, accept, [trio.SocketListener(socket)])
-            task_status.started((address(socket.getsockname()[1]),))
+            await nursery.start(trio.serve_listeners, accept, [listener])
+            task_status.started((address(listener.socket.getsockname()[1]),))

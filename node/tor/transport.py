@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from node.exits import UnavailableError
-from node.net.endpoints import Endpoint, check_endpoint
+from node.net.endpoints import Endpoint, check_endpoint, listen_on
 from node.net.swarm import PeerUnreachableError
 from node.runtime.nursery import bare_nursery
 from node.tor.interface import Tor
@@ -119,14 +119,8 @@ async def _listener(backend: Endpoint) -> tuple[trio.SocketListener, Endpoint]:
             raise UnavailableError(
                 f"{backend} exists and was not created by lucid-node: remove it, or choose another path for the socket"
             )
-        socket = trio.socket.socket(trio.socket.AF_UNIX)
-        await socket.bind(str(backend))
-    else:
-        host, port = backend
-        check_endpoint((host, port or PORT))
-        socket = trio.socket.socket(trio.socket.AF_INET6 if ":" in host else trio.socket.AF_INET)
-        socket.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)
-        await socket.bind((host, port))
-        backend = host, socket.getsockname()[1]
-    socket.listen(128)
-    return trio.SocketListener(socket), backend
+        return await listen_on(backend, "the data directory"), backend
+    host, port = backend
+    check_endpoint((host, port or PORT))
+    listener = await listen_on(backend, "network.listen")
+    return listener, (host, listener.socket.getsockname()[1])

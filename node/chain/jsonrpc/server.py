@@ -27,8 +27,7 @@ from node.chain.follower import Chain
 from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as_quantity, data, quantity
 from node.chain.jsonrpc.websocket import serve_websocket
 from node.chain.mempool import DuplicateTransactionError
-from node.exits import UnavailableError
-from node.net.endpoints import LOCAL_HOSTS
+from node.net.endpoints import LOCAL_HOSTS, listen_on
 from node.net.http import HttpConnection
 from node.runtime.log import EventLog
 from node.runtime.serving import ConnectionServer
@@ -75,12 +74,7 @@ class RpcServer:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises UnavailableError if the port is in use."""
-        try:
-            (listener,) = await trio.open_tcp_listeners(self._port, host="127.0.0.1", backlog=CONNECTIONS_MAX)
-        except OSError as error:
-            raise UnavailableError(
-                f"port {self._port} is in use ({error.strerror}): choose another one with the setting network.rpc"
-            ) from error
+        listener = await listen_on(("127.0.0.1", self._port), "network.rpc", CONNECTIONS_MAX)
         self.address = f"127.0.0.1:{listener.socket.getsockname()[1]}"
         await self.serving.run(listener, self._serve, task_status=task_status)
 

@@ -316,7 +316,7 @@ def _bind(port: int) -> socket.socket:
         raise UnavailableError(f"there is no port {port}: choose a lower port") from error
     except OSError as error:
         raise UnavailableError(
-            f"cannot listen on port {port} ({os.strerror(error.errno or 0)}): choose another port"
+            f"cannot listen on port {port} ({os.strerror(error.errno or 0)}): choose another one with --port"
         ) from error
 
 
