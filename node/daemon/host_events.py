@@ -10,6 +10,7 @@ from node.overlay.consensus.clocks import ClockOffset, ClockVerdict
 from node.overlay.feeds.logs import Outrun
 from node.overlay.machine import Rejected
 from node.overlay.peer import Blocked
+from node.overlay.replicas.reclaim import ReplicaReclaimed
 
 
 def subscribe(context: DaemonContext) -> None:
@@ -25,6 +26,7 @@ def subscribe(context: DaemonContext) -> None:
     host.on_fact(NewFinal, lambda fact: log.info("chain.final", hour=fact.point.hour, block=fact.point.block))
     host.on_fact(RecordRefused, lambda fact: log.debug("chain.refused", topic=fact.topic.value, reason=fact.reason))
     host.on_fact(PoolLeft, partial(_report_pool_left, context))
+    host.on_fact(ReplicaReclaimed, partial(_report_reclaimed, context))
     host.on_fact(Silent, partial(_report_silence, context))
     host.on_fact(
         DoubleHeard,
@@ -62,6 +64,13 @@ def _report_pool_left(context: DaemonContext, fact: PoolLeft) -> None:
     reason = f"the pool's signers changed its account to 0x{fact.address.hex()}"
     context.log.warning(
         "pool.left", pool=fact.pool, reason=reason, mend="to accept that, join with the pool's new code"
+    )
+
+
+def _report_reclaimed(context: DaemonContext, fact: ReplicaReclaimed) -> None:
+    reason = "its owner's lease has lapsed, and the space is needed"
+    context.log.info(
+        "replica.reclaimed", owner=fact.owner, chunk=fact.chunk, copies_left=fact.copies - 1, reason=reason
     )
 
 

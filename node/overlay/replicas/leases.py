@@ -7,9 +7,12 @@ with any replication frame. Epochs are counted one by one, so neither a step of 
 to a lease's age. Holders exchange their records: a new holder inherits the count, and one that was offline learns of
 the renewals that it missed.
 
+An owner learns that its lease has run out from its own last renewal, or from a holder if it has lost its records.
+
     table      key               value
     replicas   "lease", owner    LeaseRecord, on a holder
     replicas   "renewed"         [epoch] in which a holder last answered this node as an owner
+    replicas   "returned"        [epoch] in which this node last returned after its lease had run out
 
 A missing or damaged row means that the lease has not started to run.
 
@@ -23,7 +26,14 @@ from consensus.ids import Digest, NodeId
 from consensus.replicas.terms import StorageTerms
 from node.overlay.machine import Action, Channel, Send
 from node.overlay.replica_protocol.limits import ReplicateLimits
-from node.overlay.replica_protocol.replica_frames import LeaseNotice, ReplicaFrame, SegmentsShown, encode_lease_notice
+from node.overlay.replica_protocol.replica_frames import (
+    LeaseNotice,
+    ReplicaFrame,
+    SampleRequest,
+    SegmentsAsked,
+    SegmentsShown,
+    encode_lease_notice,
+)
 from node.overlay.replicas.custody import TABLE, Custody
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, read_fields, read_held
 from node.overlay.replicas.custody_table import CustodyTable
@@ -36,6 +46,7 @@ CONSULTED: Final = 4
 """The chunks of an owner whose other holders are asked about its lease."""
 LEASE: Final = "lease"
 OWN_RENEWAL: Final[RowKey] = ("renewed",)
+LATE_RETURN: Final[RowKey] = ("returned",)
 
 
 class LeaseRecord(NamedTuple):
@@ -81,7 +92,7 @@ def read_lease(row: bytes | None) -> LeaseRecord:
 
 
 def read_own_renewal(row: bytes | None) -> int | None:
-    """Decode the epoch of this node's last confirmed renewal, or return None if there is none."""
+    """Decode the epoch of this node's last confirmed renewal or late return, or return None if there is none."""
     match read_fields(row):
         case [int(epoch)]:
             return epoch
@@ -115,6 +126,8 @@ class Leases:
         """For each lease that has run out, the holders that have yet to answer in this epoch."""
         self._agreed: set[NodeId] = set()
         """The owners for which all have answered. It is not stored, as a stopped node may miss a renewal."""
+        self._untold: dict[NodeId, LeaseRecord] = {}
+        """The leases that had run out when their owners returned, until an owner's first challenge reaches us."""
 
     def start(self) -> None:
         """Load the stored records."""
@@ -157,7 +170,9 @@ class Leases:
             return []
         actions = self._renew(peer)
         if isinstance(frame, SegmentsShown) and any(self._is_our_holder(peer, chunk) for chunk, _ in frame.items):
-            actions += self._save_own_renewal(self._epoch)
+            actions += self._save_own_epoch(OWN_RENEWAL, self._epoch)
+        if isinstance(frame, SegmentsAsked | SampleRequest) and peer in self._untold:
+            actions += self._report_lapse(peer, [item[0] for item in frame.items])
         return actions
 
     def _is_our_holder(self, peer: NodeId, chunk: Digest) -> bool:
@@ -166,7 +181,39 @@ class Leases:
 
     def _renew(self, owner: NodeId) -> list[Action]:
         is_known = owner in self._records or owner in self._custodies.owner_bytes
-        return self._save(owner, PRESENT) if is_known and self._register.terms.lease_epochs is not None else []
+        if not is_known or self._register.terms.lease_epochs is None:
+            return []
+        if self.has_run_out(owner):
+            self._untold[owner] = self._record(owner)
+        return self._save(owner, PRESENT)
+
+    # A late return
+
+    def _report_lapse(self, owner: NodeId, challenged: list[Digest]) -> list[Action]:
+        """Send an owner the record that it has renewed. The notice names a chunk that it knows us to hold."""
+        chunk = next((chunk for chunk in challenged if chunk in self._custodies), None)
+        if chunk is None:
+            return []
+        renewed, age, is_reclaimed = self._untold.pop(owner)
+        notice = LeaseNotice(owner, chunk, self._epoch or 0, renewed or 0, age, is_reclaimed, is_request=False)
+        return [Send(owner, Channel.REPLICAS, encode_lease_notice(notice))]
+
+    def _on_return(self, epoch: int) -> list[Action]:
+        """Check our own lease after a stop or a suspension."""
+        renewed, returned = self._own_epoch(OWN_RENEWAL), self._own_epoch(LATE_RETURN)
+        actions = self._save_own_epoch(LATE_RETURN, None) if (returned or 0) > epoch else []  # the clock was ahead
+        if renewed is None or (end := self._register.terms.lease_end(renewed)) is None or epoch < end:
+            return actions
+        return actions + self._on_own_lapse(renewed, epoch)
+
+    def _on_own_lapse(self, absent_since: int, epoch: int) -> list[Action]:
+        """Record a late return once, and challenge the holders now to find out what they have removed."""
+        if (returned := self._own_epoch(LATE_RETURN)) is not None and returned > absent_since:
+            return []
+        for custody in self._custodies.watched.values():
+            if custody.owned:
+                custody.recall_holders()
+        return self._save_own_epoch(LATE_RETURN, epoch)
 
     # Counting
 
@@ -174,12 +221,13 @@ class Leases:
         """Count an epoch against each absent owner, and compare records with other holders."""
         terms, policy = self._register.terms, self._register.policy
         is_counted = policy.keeps_time and self._epoch == epoch - 1
+        actions = [] if self._epoch == epoch - 1 else self._on_return(epoch)
         self._epoch = epoch
         self._agreed |= {owner for owner, holders in self._awaited.items() if not holders}
         self._awaited.clear()
         if not is_counted:
             self._agreed.clear()
-        actions = self._drop_unused() + self.renew_listed()
+        actions += self._drop_unused() + self.renew_listed()
         if terms.lease_epochs is None or not policy.keeps_time:
             return actions
         absent = [owner for owner in self._custodies.owner_bytes if owner not in policy.listed]
@@ -191,10 +239,11 @@ class Leases:
 
     def _drop_unused(self) -> list[Action]:
         has_lease = self._register.terms.lease_epochs is not None
-        actions = [] if has_lease and self._custodies.totals.owned else self._save_own_renewal(None)
+        actions = [] if has_lease and self._custodies.totals.owned else self._save_own_epoch(OWN_RENEWAL, None)
         for owner in [owner for owner in self._records if not has_lease or owner not in self._custodies.owner_bytes]:
             del self._records[owner]
             self._asked.pop(owner, None)
+            self._untold.pop(owner, None)
             self._agreed.discard(owner)
             actions += self._custodies.rows.put(TABLE, (LEASE, owner), None)
         return actions
@@ -226,6 +275,9 @@ class Leases:
     def on_notice(self, peer: NodeId, notice: LeaseNotice) -> list[Action]:
         """Merge another holder's record of a lease into ours, and answer with the result if it asks."""
         terms, policy, owner = self._register.terms, self._register.policy, notice.owner
+        if self._epoch is not None and self._is_our_holder(peer, notice.chunk):
+            has_run_out = LeaseRecord(notice.renewed, notice.age).has_run_out(terms)
+            return self._on_own_lapse(self._epoch - notice.age, self._epoch) if has_run_out else []
         if self._epoch is None or terms.lease_epochs is None or not policy.keeps_time:
             return []
         actions: list[Action] = []
@@ -262,8 +314,10 @@ class Leases:
         self._records[owner] = record
         return [*self._custodies.rows.put(TABLE, (LEASE, owner), encode([*record]))]
 
-    def _save_own_renewal(self, epoch: int | None) -> list[Action]:
-        rows = self._custodies.rows
-        if read_own_renewal(rows.get(TABLE, OWN_RENEWAL)) == epoch:
+    def _own_epoch(self, key: RowKey) -> int | None:
+        return read_own_renewal(self._custodies.rows.get(TABLE, key))
+
+    def _save_own_epoch(self, key: RowKey, epoch: int | None) -> list[Action]:
+        if self._own_epoch(key) == epoch:
             return []
-        return [*rows.put(TABLE, OWN_RENEWAL, None if epoch is None else encode([epoch]))]
+        return [*self._custodies.rows.put(TABLE, key, None if epoch is None else encode([epoch]))]

@@ -1,7 +1,10 @@
-"""Removing lapsed replicas when their space is needed, starting with those that have the most other copies.
+"""Removing lapsed replicas when their space is needed, so that as many chunks as possible keep a copy.
 
 Space is needed for an offer that would otherwise be refused, and while the node stores more than it may. A lapsed
 replica never displaces another.
+
+One new recording makes several holders remove replicas at the same moment, before they hear of each other's removals.
+They therefore draw the same lots for each chunk, and the winner keeps its copy for as long as it can.
 
 Source: docs/internals/protocol.md §4.
 """
@@ -89,17 +92,20 @@ class Reclaimer:
     def _in_order(self, replicas: Iterable[HeldReplica]) -> list[HeldReplica]:
         """Sort those that are still lapsed and held.
 
-        Last copies go last. Before that, recordings go before index pages, which a restore needs to find the rest.
-        Ties are broken differently on each node, so that holders that act at once remove different chunks.
+        Last copies go last, and before them those that the other holders rely on. Recordings go before index pages,
+        which a restore needs to find the rest. Then a replica goes the earlier, the more holders keep theirs longer.
+        Ties go by the distance to the best other lot, so that two holders work through their chunks from opposite ends.
         """
         lapsed = self._leases.lapsed_owners()
-        copies = {held: self._count_copies(held) for held in replicas if held.owner in lapsed}
 
-        def rank(held: HeldReplica) -> tuple[bool, bool, int, bytes]:
-            lot = blake3(self._me + held.root).digest()
-            return copies[held] == 1, is_page(held.owner, held.chunk), -copies[held], lot
+        def rank(held: HeldReplica) -> tuple[bool, bool, bool, int, int, Digest]:
+            ours = _lot(held.chunk, self._me)
+            others = [_lot(held.chunk, node) for node, _, live in self._custodies.holder_replicas(held.chunk) if live]
+            ahead = sum(lot > ours for lot in others)
+            lead = ours - max(others, default=0)
+            return not others, not ahead, is_page(held.owner, held.chunk), -ahead, lead, held.chunk
 
-        return sorted((held for held in copies if copies[held]), key=rank)
+        return sorted((held for held in replicas if held.owner in lapsed and self._count_copies(held)), key=rank)
 
     def _count_copies(self, held: HeldReplica) -> int:
         """Count the live holders of a replica's chunk, or return 0 if this node is no longer one."""
@@ -110,6 +116,11 @@ class Reclaimer:
             return live_holders(rows.get(TABLE, ("at", held.chunk)) or b"")
         except MalformedError:  # without its record, a replica cannot be released
             return 0
+
+
+def _lot(chunk: Digest, holder: NodeId) -> int:
+    """Return a holder's lot for a chunk. The highest keeps its replica longest."""
+    return int.from_bytes(blake3(chunk + holder).digest(8), "big")
 
 
 def _bytes_by_owner(replicas: Iterable[HeldReplica]) -> Counter[NodeId]:

@@ -13,7 +13,7 @@ from netsim.replicas.leases import DAY_MS, LISTED_DAYS, REPLICA_BYTES, LeaseNetw
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import KeepAtMost, Stored, WithdrawChunk
 from node.overlay.replicas import leases, reclaim
-from node.overlay.replicas.leases import OWN_RENEWAL, LeaseRecord, read_own_renewal
+from node.overlay.replicas.leases import LATE_RETURN, OWN_RENEWAL, LeaseRecord, read_own_renewal
 
 TERM = 40
 LAPSE = LISTED_DAYS + TERM + 3
@@ -22,8 +22,10 @@ LAPSE = LISTED_DAYS + TERM + 3
 class Club(LeaseNetwork):
     """Storage nodes with space for four replicas and the reserve, and an owner of `chunks` that is switched off."""
 
-    def __init__(self, holders: int = 3, chunks: int = 4, term: int | None = TERM) -> None:
-        super().__init__(1, daily_limits(StorageTerms(3, term), 5, challenge_days=3))
+    def __init__(
+        self, holders: int = 3, chunks: int = 4, term: int | None = TERM, seed: int = 1, disk: int = 5
+    ) -> None:
+        super().__init__(seed, daily_limits(StorageTerms(3, term), disk, challenge_days=3))
         for _ in range(holders):
             self.add_node(is_holder=True)
         self.owner, self.newcomer = self.add_node(is_holder=False), self.add_node(is_holder=False)
@@ -78,6 +80,48 @@ def test_surplus_copies_go_first_and_are_not_repaired_until_the_owner_returns() 
     club.world.start(club.owner)
     club.wait(10)
     assert (club.lapsed(), club.copies()) == ([False] * 3, [3, 3, 3, 3])
+
+
+def copies_after_shrinking_at_once(seed: int, keeps: tuple[int, ...]) -> list[int]:
+    """Return the copies of ten lapsed chunks after all holders have made space without hearing of each other."""
+    club = Club(holders=len(keeps), chunks=10, term=2, seed=seed, disk=12)
+    club.wait(LISTED_DAYS + 5)
+    assert (club.lapsed(), club.copies()) == ([True] * len(keeps), [len(keeps)] * 10)
+    for node, kept in zip(club.holders, keeps, strict=True):
+        club.world.command(node.index, KeepAtMost(kept * REPLICA_BYTES, at_once=True))
+    club.wait(0.1)
+    return club.copies()
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("keeps", [(5, 5), (2, 9), (6, 3)])
+def test_two_holders_that_make_space_at_once_lose_no_chunk_while_another_is_duplicated(seed, keeps) -> None:
+    spare = sum(keeps) - 10
+    expected = [1] * (10 - spare) + [2] * spare if spare >= 0 else [0] * -spare + [1] * (10 + spare)
+    assert copies_after_shrinking_at_once(seed, keeps) == expected
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_three_holders_that_make_space_at_once_keep_a_copy_of_each_chunk(seed: int) -> None:
+    copies = copies_after_shrinking_at_once(seed, (5, 5, 5))
+    assert (min(copies), sum(copies)) == (1, 15)
+
+
+@pytest.mark.parametrize(("days", "is_late"), [(TERM - 5, False), (LAPSE, True)])
+@pytest.mark.parametrize("knows_its_renewal", [True, False])
+def test_returning_owner_learns_of_a_lapse(days: int, is_late: bool, knows_its_renewal: bool) -> None:
+    club = Club()
+    club.wait(days)
+    if knows_its_renewal:
+        for node in club.holders:  # they cannot report it
+            club.stop(node)
+    else:
+        del club.owner.records["replicas", OWN_RENEWAL]
+    club.world.start(club.owner)
+    first_day = club.day
+    club.wait(4)
+    returned = read_own_renewal(club.owner.records.get(("replicas", LATE_RETURN)))
+    assert returned in (range(first_day, first_day + 4) if is_late else [None])
 
 
 def test_smaller_offer_without_a_successor_removes_only_lapsed_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
