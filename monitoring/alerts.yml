@@ -263,6 +263,24 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the lease of the replicas is not being renewed"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: LeaseLapsed
+        expr: max without (code) (lucid_finding{code=~"lease[.]lapsed"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the lease of the replicas has run out"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: RepairsStalled
+        expr: max without (code) (lucid_finding{code=~"replicas[.]unrepaired"}) > 0
+        for: 120m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: other members' recordings are not repaired for lack of allowance"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: TrafficLimited
         expr: max without (code) (lucid_finding{code=~"traffic[.]limited"}) > 0
         for: 0m

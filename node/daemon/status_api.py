@@ -48,7 +48,7 @@ from node.sessions.replicas.quota import StorageAdvertiser
 from node.store.chunks.replicas import ReplicaFiles
 from node.tor.interface import Tor
 from node.upkeep.supervisor import TaskSupervisor
-from node.volunteering.api import handover_status, refusal_status
+from node.volunteering.api import handover_status, refusal_status, stalled_repairs
 
 if TYPE_CHECKING:
     from node.chain.jsonrpc.server import RpcServer
@@ -157,6 +157,7 @@ class StatusApi:
             and is_excluded(agreement.participant.next()[0].checkpoint.roster, daemon.me),
             "handover": handover_status(daemon.peer.replicate),
             "refusals": refusal_status(daemon.peer.replicate),
+            "stalled_repairs": stalled_repairs(daemon.peer.replicate),
             "newer_terms_peer": None if daemon.newer_terms_peer is None else daemon.newer_terms_peer.hex(),
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
             **await daemon.storage.review.totals(),

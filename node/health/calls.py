@@ -5,7 +5,7 @@ from typing import Annotated, Final, NotRequired, TypedDict
 from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
 from node.network_spec.calls import FinalityStatus
 from node.sessions.calls import IndexSummary, ReplicationSummary, SessionRow
-from node.volunteering.calls import ReplicaHandover
+from node.volunteering.calls import ReplicaHandover, StalledRepair
 
 
 class ChainStatus(TypedDict):
@@ -152,9 +152,11 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     refusals: NotRequired[
         Annotated[
             dict[str, str],
-            "Why storage nodes deny this node space, by ID: `full`, `excluded`, `limited` or `not_contributing`.",
+            "Why storage nodes deny this node space, by ID: `full`, `excluded`, `limited`, `not_contributing` "
+            "or `leaving`.",
         ]
     ]
+    stalled_repairs: NotRequired[list[StalledRepair]]
     replicas_leaving: Annotated[int, "Replicas that still have to be released."]
     sessions_missing: Annotated[int, "Sessions that have not been restored yet."]
     index: IndexSummary

@@ -7,7 +7,7 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.overlay.replicas.replicate import Replicator
-from node.volunteering.calls import OWNERS, OwnerList, ReplicaHandover
+from node.volunteering.calls import OWNERS, OwnerList, ReplicaHandover, StalledRepair
 from node.volunteering.owners import owner_rows
 
 
@@ -54,4 +54,17 @@ def handover_status(replicator: Replicator) -> ReplicaHandover:
 
 def refusal_status(replicator: Replicator) -> dict[str, str]:
     """Return the reason of each storage node that denies space to this node's recordings."""
-    return {node.hex(): answer.name.lower() for node, answer in sorted(replicator.inventory.refusals().items())}
+    inventory = replicator.inventory
+    return {
+        node.hex(): "leaving" if inventory.is_leaving(node) else answer.name.lower()  # it answers that it is full
+        for node, answer in sorted(inventory.refusals().items())
+    }
+
+
+def stalled_repairs(replicator: Replicator) -> list[StalledRepair]:
+    """Return the repairs that this node refuses or is refused for lack of allowance. A lapsed lease earns none."""
+    return [
+        {"owner": owner.hex(), "node": node.hex()}
+        for owner, node in sorted(replicator.inventory.stalled_repairs())
+        if not replicator.leases.has_run_out(owner)
+    ]

@@ -15,6 +15,13 @@ class ReplicaHandover(TypedDict):
     ]
 
 
+class StalledRepair(TypedDict):
+    """An owner whose chunks are not repaired, because a storage node's allowance for repairs is used up."""
+
+    owner: Hex
+    node: Annotated[Hex, "The storage node that refuses them, which may be this one."]
+
+
 class OwnerRow(TypedDict):
     """One owner's use of this node's disk."""
 

@@ -1,11 +1,11 @@
-"""The messages that say why replicas have not been handed over, and why members deny an owner space."""
+"""The messages that say why replicas have not been handed over or repaired, and why members deny an owner space."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from node.home.peer_names import ID_DIGITS
-from node.text.console import size
-from node.volunteering.calls import ReplicaHandover
+from node.text.console import shell_word, size
+from node.volunteering.calls import ReplicaHandover, StalledRepair
 
 _NAMED: Final = 3
 _HANDOVER: Final = {
@@ -22,8 +22,11 @@ _REFUSALS: Final = {
     "excluded": "the voters have excluded this node; ask them to run `lucid-node network exclude --undo {me}`",
     "limited": "the volunteer limits or refuses your recordings; ask them to run `lucid-node store allow {me}`",
     "not_contributing": "the space for members that are neither admitted nor contributing is used up; "
-    "ask the voters to run `lucid-node network admit {me}`, or offer disk space with store.replicas_gb",
-    "full": "no space is left for your recordings; ask for a larger offer, or delete sessions",
+    "ask the voters to run `lucid-node network admit --no-vote {me}`, or offer disk space with store.replicas_gb",
+    "full": "the member's offer or your share of it is full, or its disk or traffic limit stops it; "
+    "ask for a larger offer or a look at its `lucid-node status`, or delete sessions",
+    "leaving": "the member is leaving the network, and no longer counts once it has left; "
+    "invite another one to keep the number of copies",
 }
 
 
@@ -37,6 +40,28 @@ def describe_handover(handover: ReplicaHandover) -> Iterator[str]:
 def describe_refusals(refusals: Mapping[str, str], me: str) -> Iterator[str]:
     """Yield one line for each reason, with the refusing members and the remedy."""
     for reason, message in _REFUSALS.items():
-        if nodes := [node[:ID_DIGITS] for node, answer in refusals.items() if answer == reason]:
-            more = f" and {len(nodes) - _NAMED} more" if len(nodes) > _NAMED else ""
-            yield f"by {', '.join(nodes[:_NAMED])}{more}: {message.format(me=me[:ID_DIGITS])}"
+        if nodes := [node for node, answer in refusals.items() if answer == reason]:
+            yield f"by {_name_some(nodes)}: {message.format(me=me[:ID_DIGITS])}"
+
+
+def describe_stalled_repairs(stalled: Sequence[StalledRepair], me: str) -> Iterator[str]:
+    """Yield one line for the repairs that this node refuses, and one for those that it is refused."""
+    if refused := [repair for repair in stalled if repair["node"] == me]:
+        yield f"this node refuses to repair {_describe_stall(refused, 'run')}"
+    if blocked := [repair for repair in stalled if repair["node"] != me]:
+        nodes = _name_some([repair["node"] for repair in blocked])
+        yield f"other members ({nodes}) refuse to repair {_describe_stall(blocked, 'ask them to run')}"
+
+
+def _describe_stall(stalled: Sequence[StalledRepair], action: str) -> str:
+    owner = stalled[0]["owner"]  # in full, because a node that holds nothing of it does not know a prefix
+    return (
+        f"recordings of {_name_some([repair['owner'] for repair in stalled])} that have too few copies, because the "
+        f"allowance for owners without a share is used up: {action} "
+        f"`lucid-node store limit {shell_word(owner)} SIZE` to give an owner space of its own, or raise store.replicas_gb"
+    )
+
+
+def _name_some(nodes: Sequence[str]) -> str:
+    names = [node[:ID_DIGITS] for node in dict.fromkeys(nodes)]
+    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if len(names) > _NAMED else "")

@@ -6,7 +6,7 @@ A *holder* is a storage node that has a replica of a chunk. A chunk's *members* 
     replicate                                   the state machine, which connects the rest
     custody, custody_table, custody_index       the records; `sweep` maintains them and `inventory` queries them
     register, membership                        who may hold a replica, and who does
-    placement_jobs, offers                      the two sides of a placement
+    placement_jobs, offers, refusals, retries   the two sides of a placement
     receipt_rules, renewal                      receipts
     challenges, sampling, holder_health,
     download_schedule, self_check               finding lost replicas

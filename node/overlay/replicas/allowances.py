@@ -18,7 +18,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from consensus.encoding import encode
-from consensus.ids import NodeId
+from consensus.ids import Millis, NodeId
 from node.overlay.machine import Action
 from node.overlay.replica_protocol.replica_frames import OfferAnswer
 from node.overlay.replicas.custody import TABLE
@@ -65,6 +65,8 @@ class OwnerAllowances:
     def __init__(self, rows: RowAccess, register: PlacementRegistry) -> None:
         self._rows = rows
         self._register = register
+        self._refused_repairs: dict[NodeId, tuple[SpaceRequest, Millis]] = {}
+        """Each owner's last repair that did not fit, and the time by which it is repeated if it is still needed."""
 
     def refusal(self, request: SpaceRequest, capacity: int, promised: Mapping[NodeId, int]) -> OfferAnswer | None:
         """Return why the owner may not store this replica here, or None if it may."""
@@ -83,8 +85,25 @@ class OwnerAllowances:
         fits = self.used(allowance, promised) + request.size <= allowance.part_of(capacity)
         return None if fits else OfferAnswer.NOT_CONTRIBUTING
 
+    def note_refusal(self, request: SpaceRequest, repeated_by: Millis) -> None:
+        """Record an offer that was refused because its allowance is used up."""
+        if self._allowance_for(request) is SharedAllowance.REPAIRS:
+            self._refused_repairs[request.owner] = request, repeated_by
+
+    def refused_repairs(self, now: Millis, capacity: int, promised: Mapping[NodeId, int]) -> list[NodeId]:
+        """Return the owners whose repairs were refused lately, and still would be for lack of allowance."""
+        self._refused_repairs = {owner: last for owner, last in self._refused_repairs.items() if now <= last[1]}
+        return [
+            owner
+            for owner, (request, _) in self._refused_repairs.items()
+            if self.refusal(request, capacity, promised) is OfferAnswer.NOT_CONTRIBUTING
+        ]
+
     def draw(self, request: SpaceRequest, promised: Mapping[NodeId, int]) -> list[Action]:
-        """Record an accepted replica, which `promised` does not include yet, and forget deleted ones."""
+        """Record an accepted replica, which `promised` does not include yet, and forget deleted ones.
+
+        A negative size returns the bytes of a failed transfer.
+        """
         if not self._register.policy.shares_allowance(request.owner):
             return []
         actions: list[Action] = []
@@ -92,7 +111,7 @@ class OwnerAllowances:
             before = self._drawn(allowance)
             after = {owner: min(size, promised.get(owner, 0)) for owner, size in before.items()}
             if allowance is self._allowance_for(request):
-                after[request.owner] = after.get(request.owner, 0) + request.size
+                after[request.owner] = max(0, after.get(request.owner, 0) + request.size)
             for owner, size in after.items():
                 if size != before.get(owner):
                     actions += self._rows.put(TABLE, (_DRAWN, allowance.value, owner), encode([size]) if size else None)

@@ -117,7 +117,7 @@ class Evictor:
                 for holding in custody.holders.values():
                     holding.recall |= holding.live and not holding.has_passed_since(proved_since)
             elif not self._custodies.may_be_deleted(custody):
-                actions += self._placing.begin(now, custody.deposit.chunk, custody.mine, None)
+                actions += self._placing.hand_over(now, custody)
         return actions
 
     def _is_replaced(self, custody: Custody) -> bool:

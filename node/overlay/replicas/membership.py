@@ -113,8 +113,6 @@ class Membership:
         vouched = from_owner or (sender is not None and sender.live)
         holding = self._add(now, custody, receipt, signed, live=expected or (vouched and judged))
         holding.judged = judged
-        if custody.owned:
-            self._placing.refusals.pop(node, None)
         actions = self._custodies.bar(receipt.chunk, node, barred=False) + self._repairs.revocations(custody, node)
         if expected:
             actions += self._complete_job(now, custody, key, node)

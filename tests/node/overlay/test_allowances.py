@@ -7,12 +7,14 @@ from typing import Any
 import pytest
 
 from consensus.ids import Digest, NodeId
-from node.overlay.replica_protocol.host_messages import StoragePolicy
+from node.overlay.replica_protocol.host_messages import StoragePolicy, WithdrawChunk
 from node.overlay.replica_protocol.replica_frames import OfferAnswer
 from node.overlay.replicas.allowances import OwnerAllowances, SpaceRequest
 from node.overlay.replicas.excess import HandoverState
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.rows import TransientRows
+from node.volunteering.api import refusal_status, stalled_repairs
+from node.volunteering.explanations import describe_stalled_repairs
 from tests.node.overlay.replica_steps import OWNER, announce, club, min_replicas, set_quota
 from tests.node.overlay.replica_world import FAST, NETWORK, World, node_id
 
@@ -67,6 +69,57 @@ def test_refused_owner_learns_why_and_is_accepted_after_the_undo() -> None:
     world.run(2)
     assert volunteer in world.holders(new)
     assert world.sites[OWNER].machine.inventory.refusals() == {}
+
+
+def test_refusal_outlasts_a_smaller_replica_and_ends_with_its_chunk() -> None:
+    world = World(4, limits=FAST)
+    volunteer, owner = min(world.sites.keys() - {OWNER}), world.sites[OWNER]
+    set_limits(world, volunteer, {OWNER: SIZE - 1})
+    (large,) = record(world, OWNER, 1)
+    world.run(0.2)
+    small = world.place(OWNER, b"an index page")
+    world.run(0.2)
+    assert volunteer in world.holders(small)
+    assert refusal_status(owner.machine) == {volunteer.hex(): "limited"}
+    world.step(owner, "on_command", 57, WithdrawChunk(large))
+    assert refusal_status(owner.machine) == {}
+
+
+def test_leaving_member_is_not_reported_as_full() -> None:
+    world = World(4, limits=FAST)
+    leaver = min(world.sites.keys() - {OWNER})
+    set_quota(world, leaver, 0)
+    record(world, OWNER, 1)
+    world.run(0.2)
+    assert refusal_status(world.sites[OWNER].machine) == {leaver.hex(): "full"}
+    announce(world, policy_of(world, leaving=frozenset({leaver})))
+    assert refusal_status(world.sites[OWNER].machine) == {leaver.hex(): "leaving"}
+
+
+def test_repairs_beyond_the_allowance_are_reported_on_both_sides_until_the_remedy() -> None:
+    world = World(5, limits=SMALL)
+    spare, lost, *keepers = sorted(world.sites.keys() - {OWNER})
+    world.kill(spare)
+    chunks = record(world, OWNER, 24)
+    world.run(4)
+    world.kill(OWNER)
+    world.kill(lost)
+    world.restart(spare)
+    policy = policy_of(world, contributors=frozenset({spare, *keepers}))
+    announce(world, policy)
+    world.run(40)
+    assert held(world, spare) == {OWNER: 20 * SIZE}
+    stalled = [{"owner": OWNER.hex(), "node": spare.hex()}]
+    for node, start in ((spare, "this node refuses"), *((keeper, "other members") for keeper in keepers)):
+        assert stalled_repairs(world.sites[node].machine) == stalled
+        (line,) = describe_stalled_repairs(stalled, node.hex())
+        assert line.startswith(start)
+        assert f"`lucid-node store limit {OWNER.hex()} SIZE`" in line
+    world.step(world.sites[spare], "on_command", 56, policy._replace(owner_limits={OWNER: 30 * SIZE}))
+    assert stalled_repairs(world.sites[spare].machine) == []
+    world.run(4)
+    assert all(spare in world.holders(chunk) for chunk in chunks)
+    assert [stalled_repairs(world.sites[keeper].machine) for keeper in keepers] == [[], []]
 
 
 def test_withdrawn_offer_reports_each_stage_of_the_handover() -> None:

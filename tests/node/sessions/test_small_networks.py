@@ -117,7 +117,8 @@ def test_status_names_a_full_member_only_if_it_costs_a_copy(wanted: int) -> None
         ("full", "ask for a larger offer"),
         ("limited", "store allow abab"),
         ("excluded", "network exclude --undo abab"),
-        ("not_contributing", "network admit abab"),
+        ("not_contributing", "network admit --no-vote abab"),
+        ("leaving", "is leaving the network"),
     ],
 )
 def test_alert_names_the_refusing_member_and_the_remedy(reason: str, remedy: str) -> None:
