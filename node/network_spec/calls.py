@@ -122,6 +122,11 @@ class MemberRow(TypedDict):
     name: NotRequired[Annotated[str, "The name that the owner has given to it; empty if it has none."]]
     excluded: NotRequired[Annotated[bool, "Whether the voters have excluded it from storage."]]
     storage_endorsers: NotRequired[Annotated[list[Hex], "The voters whose undecided endorsement asks to change that."]]
+    no_vote: NotRequired[Annotated[bool, "Whether it is admitted without a vote. `admitted` is then false."]]
+    admit_no_vote: NotRequired[Annotated[list[Hex], "The voters whose undecided endorsement asks for that."]]
+    uptime: NotRequired[
+        Annotated[int | None, "Its recent witnessed time online, in thousandths; null if it is too new to tell."]
+    ]
 
 
 class MemberList(TypedDict):
@@ -147,6 +152,7 @@ class EndorseArguments(TypedDict):
     node: Annotated[Hex, "The ID of a known node."]
     admit: Annotated[bool, "True to admit the node as a voter, false to dismiss it."]
     storage: NotRequired[Annotated[bool, "Decide whether it may store replicas, instead of whether it votes."]]
+    no_vote: NotRequired[Annotated[bool, "With `admit`: give it a share of space, but no vote."]]
 
 
 class EndorseResult(TypedDict):
@@ -207,6 +213,27 @@ RELOAD_NETWORK: Final = DaemonCall(
 )
 
 
+class NewerNetworkArguments(TypedDict):
+    """The arguments of the daemon call `newer_network`."""
+
+    ask_peers: Annotated[bool, "Whether to compare with the connected members first."]
+
+
+class NewerNetworkResult(TypedDict):
+    """The result of the daemon call `newer_network`."""
+
+    file: Annotated[str | None, "The text of the network file; null if no member had a newer one."]
+    answers: Annotated[int, "The members that have sent a valid file during this call."]
+
+
+NEWER_NETWORK: Final = DaemonCall(
+    "newer_network",
+    NewerNetworkArguments,
+    NewerNetworkResult,
+    "Return the newest network file that the node has fetched from members, without installing it.",
+)
+
+
 class OnionRotateArguments(TypedDict):
     """The arguments of the daemon call `onion_rotate`, which replaces the node's onion address."""
 
@@ -263,6 +290,18 @@ class VoteHandover(TypedDict):
     finality: FinalityStatus
 
 
+class DepartureWait(TypedDict):
+    """One thing that a leaving node waits for."""
+
+    code: Annotated[
+        str,
+        "In progress: `transferring`, `confirming`, `deleting`. Obstacles: `disk`, `no_successor`, `isolated`, "
+        "`holders_offline`, `owners_absent`, `not_accepted`. Either: `vote`.",
+    ]
+    needs_action: Annotated[bool, "Whether it lasts until somebody acts."]
+    message: Annotated[str, "The cause and its remedy."]
+
+
 class LeaveResult(DepartureProgress):
     """The state of the node's departure from the network: the result of the daemon call `leave`."""
 
@@ -270,6 +309,7 @@ class LeaveResult(DepartureProgress):
     replicas_owed: int
     owed_since: Time
     vote: Annotated[VoteHandover | None, "Null if the network has no chain."]
+    waits: Annotated[list[DepartureWait], "What the node waits for; empty if it is done or stays."]
 
 
 LEAVE: Final = DaemonCall(
