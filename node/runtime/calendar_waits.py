@@ -31,15 +31,16 @@ class Countdown:
 
 async def wait_period(seconds: float, *, unless: trio.Event | None = None) -> None:
     """Wait for a period, or until an event is set."""
-    await _wait(Countdown(seconds).left_s, unless or trio.Event())
+    await _wait(Countdown(seconds).left_s, unless)
 
 
 async def wait_for_moment(moment: int, now: Callable[[], Millis], *, unless: trio.Event | None = None) -> None:
     """Wait until a clock reaches a moment, even if it is set or slewed meanwhile, or until an event is set."""
-    await _wait(lambda: (moment - now()) / 1000, unless or trio.Event())
+    await _wait(lambda: (moment - now()) / 1000, unless)
 
 
-async def _wait(left_s: Callable[[], float], event: trio.Event) -> None:
+async def _wait(left_s: Callable[[], float], event: trio.Event | None) -> None:
+    event = trio.Event() if event is None else event
     await trio.lowlevel.checkpoint()
     while not event.is_set() and (left := left_s()) > 0:
         with trio.move_on_after(min(left, LOOK_S) if left < math.inf else left):
