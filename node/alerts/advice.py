@@ -348,7 +348,8 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             at_risk=True,
         ),
         "lease.lapsed": Advice(
-            "This node was away for longer than its lease, so other members may have removed copies of your recordings.",
+            "This node was away for longer than its lease, so other members may have removed copies of your "
+            "recordings.",
             "Keep Lucid running: it copies again what is on this disk. The details name the sessions without a copy.",
             "/sessions",
             at_risk=True,
