@@ -22,12 +22,13 @@ from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
 from node.health.finality import adoption_findings, finality_findings, name_members
 from node.health.isolation import ISOLATED, reaches_no_member
-from node.health.status import restart_notice
+from node.health.status import pending_settings_notice, restart_notice
 from node.home.data_directory import Home
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
 from node.network_spec.membership import read_next_network
 from node.text.console import size
 from node.updates.status import updates
+from node.volunteering.explanations import describe_refusals, describe_stalled_repairs
 
 
 def run_checks(home: Home, checks: Mapping[str, Check]) -> list[tuple[str, list[Finding]]]:
@@ -108,6 +109,8 @@ def check_daemon(home: Home) -> Iterator[Finding]:
         yield from adoption_findings(home, status)
         if notice := restart_notice(status):
             yield Finding("daemon.outdated", notice)
+        if notice := pending_settings_notice(home):
+            yield Finding("daemon.settings", notice)
     yield from _leaks(home, pid)
 
 
@@ -130,6 +133,12 @@ def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Itera
     yield from _tor(status.get("tor"))
     if is_isolated:
         yield Finding("peers.none", ISOLATED)
+    elif status.get("unlisted"):
+        yield Finding(
+            "directory.unlisted",
+            "this node has no current entry in the peer directory, so it does not count as a storage node: "
+            "check the clock, and restart the node if this lasts more than a minute",
+        )
     yield from finality_findings(status, is_isolated=is_isolated)
     if chain is not None and (deniers := chain.get("denying_witnesses")):
         yield Finding(
@@ -140,6 +149,7 @@ def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Itera
         )
     if status.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
+    yield from _storage_findings(status)
     if "traffic" in status and (traffic := status["traffic"])["shedding"] != "none":
         yield Finding(
             "traffic.limited",
@@ -147,6 +157,14 @@ def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Itera
             f"{size(traffic['limit'])} and accepts no replicas, because storage checks and consensus need the rest: "
             f"{TRAFFIC_REMEDY}",
         )
+
+
+def _storage_findings(status: DaemonStatus) -> Iterator[Finding]:
+    if (refusals := status.get("refusals")) and status["replicas_owed"]:
+        causes = "; and ".join(describe_refusals(refusals, status["node"]))
+        yield Finding("replicas.refused", f"copies of your recordings are refused {causes}")
+    if stalled := status.get("stalled_repairs"):
+        yield Finding("replicas.unrepaired", "; ".join(describe_stalled_repairs(stalled, status["node"])))
 
 
 def _daemon_pid(home: Home) -> int:

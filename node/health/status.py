@@ -30,6 +30,8 @@ from node.control.client import (
     answers,
     ask,
 )
+from node.control.settings_calls import PENDING_SETTINGS
+from node.exits import CommandError
 from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
@@ -67,6 +69,11 @@ from pipeline.clock import wall_ms
 
 OVERDUE_MAX: Final = 200
 """Counting stops here, because it reads each session's manifest."""
+_RESTART: Final = "restart it with `lucid-node quit` and `lucid-node open`, or restart its service"
+_INSTALLING: Final = (
+    "the node is installing a checkpoint, which can take an hour for an old network: "
+    "keep it running; its log shows the progress"
+)
 _DAEMON_DELAY_MS: Final = 2 * 3_600_000
 """A daemon applies the retention policy hourly, so it is late only after this time."""
 
@@ -194,7 +201,7 @@ def status_of(home: Home, backups: KnownBackups | None = None) -> NodeStatus:
         stopped: StoppedStatus = {
             "running": False,
             "daemon": state,
-            "reason": str(error),
+            "reason": _INSTALLING if state == "starting" and os.path.exists(home.accepted_checkpoint) else str(error),
             **_on_disk(home),
             **stored_status(home, backups),
         }
@@ -473,7 +480,12 @@ def restart_notice(status: DaemonStatus) -> str:
     running, installed = status.get("release", "0.3.0 or earlier"), version("lucid-node")
     if running == installed:
         return ""
-    return (
-        f"the running node is Lucid {running}, but {installed} is installed: restart it with `lucid-node quit` and "
-        "`lucid-node open`, or restart its service"
-    )
+    return f"the running node is Lucid {running}, but {installed} is installed: {_RESTART}"
+
+
+def pending_settings_notice(home: Home) -> str:
+    """Return advice if changed settings wait for a restart of the running node, else an empty string."""
+    with suppress(CommandError):  # no daemon runs, or one of a release without this call
+        if pending := ask(home.path, PENDING_SETTINGS)["pending"]:
+            return f"the running node has not applied the changed {', '.join(pending)}: {_RESTART}"
+    return ""

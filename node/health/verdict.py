@@ -39,6 +39,7 @@ STALE_MS: Final = 3 * HOUR_MS
 _CHECKED_EACH_TIME: Final = (
     *("backup.", "drill.", "lease.", "retention.", "sessions.", "store.", "upkeep.", "work.", "replicas.disk"),
     *("clock.off", "finality.", "identity.", "node.", "peers.", "tor.", "traffic.", "witness."),
+    *("chain.behind", "chain.stuck", "replicas.refused", "replicas.unrepaired"),
 )
 """The beginnings of the codes that are never taken from the last health check, because they may be solved by now."""
 _CRITICAL: Final = frozenset(code for rule in RULES if rule.severity is Severity.CRITICAL for code in rule.codes)
@@ -159,6 +160,8 @@ def decide_verdict(
         return _on_recordings(home, totals, daemon, words)
     if daemon is None or not daemon["network"]:
         return _reporting(Finding("node.absent", ""), words)
+    if lag := next((finding for finding in findings if finding.code in {"chain.behind", "chain.stuck"}), None):
+        return _on_lag(lag, daemon, words)
     if hindrance := next((finding for finding in findings if finding.code in _ALERTING), None):
         return _reporting(hindrance, words)
     if totals["replicated"] or totals["backed_up"]:
@@ -244,10 +247,30 @@ def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | 
     return NodeVerdict("good", "safe", sentence, page="/backups")
 
 
+def _on_lag(lag: Finding, daemon: DaemonStatus, words: Language) -> NodeVerdict:
+    """Return the verdict of a node that is behind the network, with its progress if that is known."""
+    chain = daemon.get("chain")
+    problem = chain["finality"].get("own_problem") if chain else None
+    if problem is None or "percent" not in problem:
+        return _reporting(lag, words)
+    sentence = words.gettext("Catching up with the network: {percent} percent done.", percent=problem["percent"])
+    return NodeVerdict("idle", lag.code, sentence, words.gettext("Keep Lucid running."), "/network", lag.mend)
+
+
+def _on_leaving(daemon: DaemonStatus, words: Language) -> NodeVerdict:
+    waits = daemon.get("departure_waits")
+    if waits == []:
+        return NodeVerdict("idle", "leaving", words.gettext("This node has left the network. You can switch it off."))
+    if obstacle := next((wait for wait in waits or () if wait["needs_action"]), None):
+        sentence = words.gettext("This node cannot finish leaving the network. Do not switch it off.")
+        return NodeVerdict("problem", "leaving", sentence, details=obstacle["message"])
+    return NodeVerdict("idle", "leaving", words.gettext("This node is leaving the network permanently."))
+
+
 def _on_storage(home: Home, daemon: DaemonStatus, words: Language) -> NodeVerdict:
     """Return the verdict of a running volunteer's node that has no known problem."""
     if daemon.get("leaving"):
-        return NodeVerdict("idle", "leaving", words.gettext("This node is leaving the network permanently."))
+        return _on_leaving(daemon, words)
     if daemon.get("excluded"):
         sentence = words.gettext("The voters have excluded this node from storage.")
         return NodeVerdict("problem", "excluded", sentence, words.gettext("Ask them to end the exclusion."), "/network")

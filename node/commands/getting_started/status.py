@@ -1,7 +1,7 @@
 """The `status` command: a one-screen summary of the node, read from disk if the node is not running."""
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 from typing import Final
 
@@ -16,20 +16,23 @@ from node.exits import DONE, UNAVAILABLE, USAGE
 from node.files.failures import activity_for
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
-from node.health.finality import describe_finality, describe_newer_terms
+from node.health.finality import describe_finality, describe_newer_terms, describe_tolerance
 from node.health.isolation import ISOLATED, reaches_no_member
+from node.health.network_summary import NetworkSummary, describe_storage, summarise_network
 from node.health.status import (
     NodeStatus,
     RunningStatus,
     StoppedStatus,
     StoredStatus,
     describe_overdue,
+    pending_settings_notice,
     restart_notice,
     status_of,
 )
 from node.health.verdict import NodeVerdict, status_verdict
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
+from node.network_spec.calls import FinalityStatus
 from node.network_spec.credit_limit import describe_uncredited
 from node.network_spec.stage_revisions import describe_spans
 from node.payouts.payrolls.due_file import describe_all_due
@@ -37,13 +40,14 @@ from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
 from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
 from node.sessions.storage.own_lease import describe_own_lease
-from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.compaction import should_compact
 from node.text.amounts import format_coins
 from node.text.console import Console, format_count, format_time, size
-from node.volunteering.explanations import describe_handover, describe_refusals
+from node.volunteering.explanations import describe_handover, describe_refusals, describe_stalled_repairs
 
 LOW_BYTES: Final = 1_000_000_000
+MEMBERS_LISTED: Final = 8
+"""The members that get a line each, the absent ones first."""
 NO_NETWORK: Final = "none joined yet: `lucid-node network join FILE` joins one"
 LEDGER: Final = {
     "none": "this network has no payouts",
@@ -57,19 +61,18 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
     backups = KnownBackups.load(home.backups)
     status = status_of(home, backups)
-    if status["running"] and not status["network"]:
-        lines = _standalone_lines(status, backups)
-    elif status["running"] and status["network_damage"]:
-        lines = _running_lines(status, backups, epoch_number, verbose=args.verbose)
-    elif status["running"]:
-        is_isolated = reaches_no_member(home, status)
-        lines = _running_lines(
-            status, backups, joined_epoch_formatter(home), is_isolated=is_isolated, verbose=args.verbose
-        )
+    if not status["running"]:
+        lines = [*_stopped_lines(status, backups)]
+    elif not status["network"]:
+        lines = [*_standalone_lines(status, backups)]
     else:
-        lines = _stopped_lines(status, backups)
+        lines = [*_running_lines(home, status, backups)]
+    if status["running"] and (pending := pending_settings_notice(home)):
+        lines.append(f"settings   {pending}")
+    if args.verbose:
+        lines += ["", *_detail_lines(home, status)]
     verdict = status_verdict(home, status)
-    for line in _after_verdict(verdict, [*lines]):
+    for line in _after_verdict(verdict, lines):
         console.say(line)
     if status["running"] and (notice := restart_notice(status)):
         console.warn(notice)
@@ -85,36 +88,92 @@ def _after_verdict(verdict: NodeVerdict, lines: list[str]) -> list[str]:
     return [*filter(None, (verdict.sentence, verdict.remedy, "" if is_repeated else verdict.details)), "", *lines]
 
 
-def _running_lines(
-    status: RunningStatus,
-    backups: KnownBackups,
-    when: EpochFormatter,
-    *,
-    is_isolated: bool = False,
-    verbose: bool = False,
-) -> Iterator[str]:
+def _epoch_formatter(home: Home, status: RunningStatus) -> EpochFormatter:
+    return epoch_number if status["network_damage"] else joined_epoch_formatter(home)
+
+
+def _labelled(label: str, lines: Iterable[str]) -> Iterator[str]:
+    for index, line in enumerate(lines):
+        yield f"{'' if index else label:<11}{line}"
+
+
+def _running_lines(home: Home, status: RunningStatus, backups: KnownBackups) -> Iterator[str]:
+    """Describe the members, voters, space, earnings and copies, and every problem."""
+    summary = summarise_network(home, status)
+    is_isolated = not status["network_damage"] and reaches_no_member(home, status)
     chain = status["chain"]
     finality = None if chain is None else chain.get("finality")  # absent from a daemon of an earlier release
-    problem = None if finality is None else finality.get("own_problem")
-    if problem:
+    if finality is not None and (problem := finality.get("own_problem")):
         yield f"PROBLEM    {problem['message']}"
-    yield f"node       {status['node']}"
-    yield f"network    {status['network']} ({status['mode']})"
-    yield f"currency   {LEDGER[status['ledger']]}"
-    yield from (f"           {line}" for line in describe_spans(status["ledgers"]))
-    yield from _address_lines(status)
-    routing = f", {status['mesh']} in the mesh, {status['contacts']} in the routing table" if verbose else ""
-    yield f"peers      {len(status['peers'])} connected{routing}"
-    if is_isolated:
-        yield f"           {ISOLATED}"
-    yield f"directory  {format_count(status['directory'], 'node')}, {status['holders']} of them offering storage"
-    if chain is not None:
-        yield from _chain(chain, when, verbose=verbose)
-    if finality is not None and not problem:
-        for index, line in enumerate(describe_finality(finality, is_isolated=is_isolated)):
-            yield f"{'' if index else 'finality':<11}{line}"
     if status.get("identity_twice"):
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
+    yield f"network    {status['network']} ({status['mode']})"
+    yield from _labelled("members", _member_lines(summary, is_isolated=is_isolated))
+    if finality is not None:
+        yield from _labelled("voters", [summary.voters, *_voter_notes(finality, is_isolated=is_isolated)])
+    if chain is not None:
+        yield from _chain_problems(chain, _epoch_formatter(home, status))
+    yield from _replica_lines(status)
+    if summary.checks:
+        yield f"checks     {summary.checks}"
+    yield from _labelled("earnings", _earnings_lines(status))
+    yield from _sessions(status, backups)
+    yield from _outdated_holders(status)
+    if "traffic" in status and status["traffic"]["limit"]:
+        yield from _labelled("traffic", (line.strip() for line in traffic_lines(status["traffic"])))
+    yield from _service_lines(status)
+    yield f"node       {status['node']}"
+    yield from _attention_lines(status)
+    yield from _failure_lines(status)
+
+
+def _member_lines(summary: NetworkSummary, *, is_isolated: bool) -> Iterator[str]:
+    yield summary.attendance
+    shown = sorted(summary.members, key=lambda member: member.is_connected)[:MEMBERS_LISTED]
+    titles = [f"{one.name} ({one.node[:ID_DIGITS]})" if one.name else one.node[:ID_DIGITS] for one in shown]
+    width = max(map(len, titles), default=0)
+    yield from (f"{title:<{width}}  {member.state}" for title, member in zip(titles, shown, strict=True))
+    if more := len(summary.members) - len(shown):
+        yield f"and {more:,} more: `lucid-node network members` lists them"
+    elif shown and not any(member.name for member in shown):
+        yield "`lucid-node name ID NAME` gives a member a name"
+    if is_isolated:
+        yield ISOLATED
+
+
+def _voter_notes(finality: FinalityStatus, *, is_isolated: bool) -> list[str]:
+    """Return what finality waits for or is at risk from, without the rules and the theory of quorums."""
+    _rules, *notes = describe_finality(finality, is_isolated=is_isolated)
+    return [note for note in notes if note != describe_tolerance(finality["voters"])]
+
+
+def _earnings_lines(status: RunningStatus) -> Iterator[str]:
+    account = status.get("account")
+    balance = "" if account is None else f"{format_coins(account['lucid'], 2)} LUCID in this node's account; "
+    yield balance + LEDGER[status["ledger"]]
+    yield from describe_spans(status["ledgers"])
+
+
+def _detail_lines(home: Home, status: NodeStatus) -> Iterator[str]:
+    """Yield the lines of --verbose, none of which reports a problem."""
+    if status["running"]:
+        yield from (f"address    {address}" for address in status["addresses"])
+        if status["network"]:
+            yield from _network_details(status, _epoch_formatter(home, status))
+    if _has_network(status):
+        yield f"replicas   {status['replicas_held']:,} stored for others"
+    yield from _disk_usage_lines(status)
+
+
+def _network_details(status: RunningStatus, when: EpochFormatter) -> Iterator[str]:
+    routing = f"{status['mesh']} in the mesh, {status['contacts']} in the routing table"
+    yield f"peers      {len(status['peers'])} connected, {routing}"
+    yield f"directory  {format_count(status['directory'], 'node')}, {status['holders']} of them offering storage"
+    if (chain := status["chain"]) is not None:
+        yield from _chain_details(chain, when)
+        if (finality := chain.get("finality")) is not None and not finality.get("own_problem"):
+            notes = _voter_notes(finality, is_isolated=False)
+            yield from _labelled("finality", (line for line in describe_finality(finality) if line not in notes))
     if (account := status.get("account")) is not None:
         yield (
             f"account    0x{account['address']}: {format_coins(account['lucid'], 2)} LUCID, coins for gas "
@@ -123,13 +182,12 @@ def _running_lines(
     yield f"traffic    {size(status['bytes_in'])} in, {size(status['bytes_out'])} out on open connections"
     if "traffic" in status:  # a daemon that was started before an update does not report this
         yield from traffic_lines(status["traffic"])
-    if verbose:
-        yield from _queue_lines(status)
-    yield from _replica_lines(status)
-    yield from _sessions(status, backups)
-    yield from _index(status)
-    yield from _attention_lines(status)
-    yield from _failure_lines(status)
+    if (index := status.get("index")) is not None and index["pages"]:
+        yield (
+            f"index      {format_count(index['pages'], 'page')} ({size(index['bytes'])}), "
+            f"{index['copies']} of {index['copies_wanted']} copies"
+        )
+    yield from _queue_lines(status)
 
 
 def _queue_lines(status: RunningStatus) -> Iterator[str]:
@@ -153,19 +211,17 @@ def _queue_lines(status: RunningStatus) -> Iterator[str]:
 def _standalone_lines(status: RunningStatus, backups: KnownBackups) -> Iterator[str]:
     yield f"node       {status['node']}"
     yield f"network    {NO_NETWORK}"
-    yield from _address_lines(status)
+    yield from _service_lines(status)
     yield from _disk_lines(status)
     yield from _sessions(status, backups)
     yield from _attention_lines(status)
     yield from _failure_lines(status)
 
 
-def _address_lines(status: RunningStatus) -> Iterator[str]:
+def _service_lines(status: RunningStatus) -> Iterator[str]:
     if (tor := status["tor"]) is not None:
         reason = f": {tor['reason']}" if tor["reason"] else ""
         yield f"tor        {tor['state']}, version {tor['version'] or 'unknown'}{reason}"
-    for address in status["addresses"]:
-        yield f"address    {address}"
     if (rpc := status.get("rpc")) is not None:
         yield f"rpc        {rpc['address']}{' and ' + rpc['onion'] + ':8545' if rpc['onion'] else ''}"
     if (web := status.get("web")) is not None:
@@ -178,30 +234,39 @@ def _failure_lines(status: RunningStatus) -> Iterator[str]:
         yield f"failed     {parts}: restarted each time; see `part.failed` or `request.failed` in the node's log"
 
 
-def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number, *, verbose: bool = False) -> Iterator[str]:
+def _chain_details(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[str]:
     yield (
         f"chain      slot {chain['slot']}, head {chain['head'][:8]} of slot {chain['head_slot']}, "
         f"height {chain['height']}, final checkpoint {chain['final_block'][:8]}"
     )
     yield f"           final up to {when(chain['final_hour'])}, justified up to {when(chain['justified_hour'])}"
     yield f"           era {chain['era']}: {chain['registered']} registered, {chain['voters']} voting"
-    if verbose:
-        yield f"leader     {chain['leader'][:8]} of slot {chain['next_slot']}: {chain['why']}"
+    yield f"leader     {chain['leader'][:8]} of slot {chain['next_slot']}: {chain['why']}"
+    if not _is_clock_disputed(chain):
+        yield f"clock      {describe_clock(chain)}"
+
+
+def _is_clock_disputed(chain: ChainStatus) -> bool:
+    return not chain["on_time"] or bool(chain.get("clock_dissenters"))
+
+
+def _chain_problems(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[str]:
     silent = chain.get("silent_until_hour")  # a daemon that was started before an update does not report this
     if silent:
-        yield f"           not signing before {when(silent)}: it first checks that its keys are not in use elsewhere"
+        yield f"chain      not signing before {when(silent)}: it first checks that its keys are not in use elsewhere"
     elif silent == 0:
         yield (
-            "           not signing: its keys have signed on this chain before, "
+            "chain      not signing: its keys have signed on this chain before, "
             "and it has not reached a peer with the chain"
         )
-    if chain["hours_behind"]:
+    if chain["hours_behind"] and "own_problem" not in chain.get("finality", ()):  # which has its own line
         yield (
-            f"           catching up on {format_count(chain['hours_behind'], 'epoch')} (hours on mainnet) without "
+            f"chain      catching up on {format_count(chain['hours_behind'], 'epoch')} (hours on mainnet) without "
             "blocks: "
             "nothing is validated or signed until then"
         )
-    yield f"clock      {describe_clock(chain)}"
+    if _is_clock_disputed(chain):
+        yield f"clock      {describe_clock(chain)}"
 
 
 def _stopped_lines(status: StoppedStatus, backups: KnownBackups) -> Iterator[str]:
@@ -225,18 +290,14 @@ def _disk_lines(status: NodeStatus) -> Iterator[str]:
 
 
 def _replica_lines(status: NodeStatus) -> Iterator[str]:
-    room = f" of {size(status['replica_bytes_most'])}" if status["replica_bytes_most"] else ""
-    replicas = format_count(status["replicas_held"], "replica")
-    paused = "; paused, because their disk cannot be used" if DISK_FAILURE in status.get("failed_work", ()) else ""
-    yield f"storing    {replicas} for others, {size(status['replica_bytes'])}{room}{paused}"
+    yield f"storing    {describe_storage(status)}"
     unused = status["replica_bytes_most"] - status["replica_bytes"]
     if unused > 0 and 0 < status["replica_room"] < unused:  # a paused or full disk has its own message
         yield f"           only {size(status['replica_room'])} more will fit on their disk"
     for line in describe_uncredited(status["replica_bytes_most"], status["replicas_held"], status["replica_bytes"]):
         yield f"           {line}"
-    if "handover" in status:  # a daemon that was started before an update does not report this
-        for index, line in enumerate(describe_handover(status["handover"])):
-            yield f"{'' if index else 'handover':<11}{line}"
+    if "handover" in status and not status.get("leaving"):  # a daemon of an earlier release does not report it
+        yield from _labelled("handover", describe_handover(status["handover"]))
     yield from _disk_lines(status)
     if not status["running"]:
         return
@@ -244,13 +305,22 @@ def _replica_lines(status: NodeStatus) -> Iterator[str]:
         undo = f"lucid-node network exclude --undo {status['node'][:ID_DIGITS]}"
         yield f"excluded   the voters have excluded this node from storage: they can end that with `{undo}`"
     if status.get("leaving"):
-        yield "leave      this node is leaving: `lucid-node leave` says when it can be switched off, --stay cancels"
+        yield from _labelled("leave", _departure_lines(status))
+    yield from _labelled("repairs", describe_stalled_repairs(status.get("stalled_repairs", []), status["node"]))
     if status.get("replicas_leaving"):
         yield (
             f"deleting   {format_count(status['replicas_leaving'], 'replica')} of deleted sessions still on storage "
             "nodes "
             "that have not been reached"
         )
+
+
+def _departure_lines(status: RunningStatus) -> Iterator[str]:
+    if status.get("departure_waits") == []:
+        yield "this node has handed everything over, and can be switched off"
+    else:
+        yield "this node is leaving: keep it running; `lucid-node leave --stay` cancels"
+    yield from (wait["message"] for wait in status.get("departure_waits", ()))
 
 
 def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
@@ -294,19 +364,11 @@ def _copies(row: SessionRow, protection: Protection | None, *, has_network: bool
     return describe_protection(protection) + gone
 
 
-def _index(status: RunningStatus) -> Iterator[str]:
-    """Describe the session index's replication.
-
-    Warn if too few storage nodes run a version that can list the index's pages for a restore.
-    """
+def _outdated_holders(status: RunningStatus) -> Iterator[str]:
+    """Warn if too few storage nodes run a version that can list the index's pages for a restore."""
     index: IndexSummary | None = status.get("index")
     if index is None:  # a daemon that was started before an update
         return
-    if index["pages"]:
-        yield (
-            f"index      {format_count(index['pages'], 'page')} ({size(index['bytes'])}), "
-            f"{index['copies']} of {index['copies_wanted']} copies"
-        )
     current = status["holders_current"]
     outdated = status["holders_outdated"]
     if outdated and (current < index["copies_wanted"] or index["durable_copies"] < index["copies"]):
@@ -359,7 +421,6 @@ def _backup_lines(status: NodeStatus) -> Iterator[str]:
 
 
 def _attention_lines(status: NodeStatus) -> Iterator[str]:
-    yield from _disk_usage_lines(status)
     if status["alerts"]:
         yield f"alerts     {', '.join(status['alerts'])}: `lucid-node alerts` shows details"
     if status["records_behind"] and not status["running"]:
@@ -400,4 +461,6 @@ def define_status(parser: CommandParser) -> None:
         "If the node is not running, shows the state on disk and exits with 3. A damaged network file also gives 3.",
         examples=["lucid-node status", "lucid-node status --json"],
     )
-    parser.add_argument("--verbose", action="store_true", help="also show the mesh, the next leader, queues and logs")
+    parser.add_argument(
+        "--verbose", action="store_true", help="also show addresses, the chain, gas, traffic and queues"
+    )

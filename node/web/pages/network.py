@@ -1,4 +1,4 @@
-"""The network page: peers, chain state and this node's credited work."""
+"""The network page: the members, this node's part in the network, and the chain's state under details."""
 
 from collections.abc import Callable
 from typing import Final, TypedDict
@@ -6,52 +6,62 @@ from typing import Final, TypedDict
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from node.alerts.findings import Finding
 from node.control.client import ask
-from node.exits import CommandError, ErrorId, UsageError
-from node.health.calls import STATUS, DaemonStatus
+from node.exits import ErrorId, UsageError
+from node.health.calls import STATUS
+from node.health.doctor import status_findings
+from node.health.isolation import reaches_no_member
+from node.health.network_summary import NetworkSummary, summarise_network
+from node.health.status import RunningStatus, stored_status
+from node.health.verdict import ENGLISH, Language
 from node.home.data_directory import Home
 from node.joining.link import pasted_network
 from node.moving.move import join_or_move
-from node.network_spec.calls import EXPLAIN, CreditBreakdown
 from node.network_spec.credit_limit import credit_limit_bytes
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_terms import storage_fields
 from node.network_spec.timeline import calendar_of
 from node.sessions.calls import DEVICES, DeviceRow
+from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, check_totp, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.forms.refusals import about_field
 from node.web.owner_check import check_launcher
-from node.web.rendering import page, restart_page, see_other
+from node.web.rendering import localizer_of, page, restart_page, see_other
 from node.web.request_log import NOT_LOGGED, logs
-from node.web.settings.network import offered_gb
+from node.web.settings.network import MEMBERS_SHOWN, offered_gb
 
 router: Final = APIRouter()
 
 
 class _NetworkView(TypedDict):
-    facts: DaemonStatus
+    facts: RunningStatus
+    summary: NetworkSummary
+    findings: list[Finding]
+    members_shown: int
     credit_limit: int
-    work: CreditBreakdown | None
     devices: list[DeviceRow]
     epoch_start: Callable[[int], int] | None
 
 
-def network(home: Home) -> _NetworkView:
+def network(home: Home, words: Language = ENGLISH) -> _NetworkView:
     """Return the data of `status` and `explain`. Blocks."""
-    status = ask(home.path, STATUS)
-    try:
-        work = ask(home.path, EXPLAIN)
-    except CommandError:  # the network has no chain
-        work = None
+    status: RunningStatus = {"running": True, **ask(home.path, STATUS), **stored_status(home)}
+    reported = status_findings(status, is_isolated=reaches_no_member(home, status))
+    findings = [finding for finding in reported if finding.code != "replicas.refused"]  # it has its own section
+    if disk_problem := status["failed_work"].get(DISK_FAILURE):
+        findings.insert(0, Finding("replicas.disk", disk_problem))
     terms = joined_network(home)
     return {
         "facts": status,
+        "summary": summarise_network(home, status, words),
+        "findings": findings,
+        "members_shown": MEMBERS_SHOWN,
         "credit_limit": credit_limit_bytes(status["replicas_held"], status["replica_bytes"]),
-        "work": work,
         "devices": ask(home.path, DEVICES)["devices"],
         "epoch_start": None if terms is None else calendar_of(terms).starts,
     }
@@ -73,7 +83,7 @@ def join(home: Home, data: bytes, replicas_gb: int) -> NetworkTerms:
 async def show_network(request: Request, ask: DaemonClientDep, who: Authenticated) -> Response:
     """Show the network. Without one, an operator gets the forms that create or join one."""
     if ask.home.network.exists():
-        return page(request, "network.html", **await ask.run_in_thread(network))
+        return page(request, "network.html", **await ask.run_in_thread(network, localizer_of(request)))
     if who.csrf and Scope.OPERATE in who.scopes:
         return see_other("/settings/network")
     return page(request, "no_network.html")

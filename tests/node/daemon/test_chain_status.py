@@ -18,7 +18,7 @@ from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import Credit, EpochCredits, Tally, Work
 from consensus.params import DEVNET
 from consensus.replicas.storage import Storage, StoredChunk, StoredSession
-from node.commands.getting_started.status import _chain
+from node.commands.getting_started.status import _chain_details, _chain_problems
 from node.commands.library.sessions import _format_storage
 from node.commands.money import explain
 from node.control.server import Request
@@ -61,20 +61,21 @@ def test_status_reflects_the_head_and_explains_leader_election(
     assert "among 3" in status["why"]
     weighed = weights_checkpoint(participant.next()[0]).epoch
     assert status["why"].endswith(f"of the weight as of 1970-01-01 {weighed:02}:00:00 UTC")
-    first, finality, second, third, fourth = _chain(status, verbose=True)
-    assert [*_chain(status)] == [first, finality, second, fourth]
+    first, finality, second, third, fourth = _chain_details(status)
+    assert [*_chain_problems(status)] == []
     assert f"head {head.id.hex()[:8]} of slot {head.slot}" in first
     assert f"final up to epoch {head.final.hour}," in finality
     assert second.endswith("3 registered, 3 voting")
     assert status["leader"][:8] in third
     assert fourth == "clock      not compared: no other member has answered"
     assert status["hours_behind"] == 0
-    assert [line for line in _chain({**status, "hours_behind": 1_500}) if "catching up on 1,500 epochs" in line]
+    assert "catching up on 1,500 epochs" in next(_chain_problems({**status, "hours_behind": 1_500}))
+    assert "neither proposes nor votes" in next(_chain_problems({**status, "on_time": False}))
     assert status["silent_until_hour"] is None
     earlier = {name: fact for name, fact in status.items() if name != "silent_until_hour"}
-    assert [*_chain(earlier)] == [*_chain(status)], "a daemon of an earlier release answers until it is begun anew"
-    assert [line for line in _chain({**status, "silent_until_hour": 9}) if "not signing before epoch 9" in line]
-    assert [line for line in _chain({**status, "silent_until_hour": 0}) if "not reached a peer with the chain" in line]
+    assert [*_chain_problems(earlier)] == [], "a daemon of an earlier release answers until it is begun anew"
+    assert "not signing before epoch 9" in next(_chain_problems({**status, "silent_until_hour": 9}))
+    assert "not reached a peer with the chain" in next(_chain_problems({**status, "silent_until_hour": 0}))
 
 
 def test_fallback_proposer_leads_a_network_without_weight(monkeypatch: pytest.MonkeyPatch) -> None:
