@@ -36,7 +36,7 @@ from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.protection import KnownBackups, are_keys_backed_up
 from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.records import HOLDS, newest, sessions_in
-from node.sessions.storage.own_lease import describe_own_lease
+from node.sessions.storage.own_lease import describe_own_lease, has_open_lapse
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store import redofile
 from node.store.compaction import should_compact
@@ -244,7 +244,7 @@ def _lacks_recent_chunks(home: Home) -> bool:
 
 
 def check_backup(home: Home) -> Iterator[Finding]:
-    """Report a backup that is incomplete or overdue, an overdue lease, and sessions that no backup protects."""
+    """Report an incomplete or overdue backup, an overdue or lapsed lease, and sessions that no backup protects."""
     try:
         config = home.config()
     except CommandError:
@@ -261,7 +261,9 @@ def check_backup(home: Home) -> Iterator[Finding]:
     except CommandError:
         return  # reported by the checks of the records
     yield from findings
-    if (lease := status["lease"]) is not None and lease["overdue"]:
+    if (lease := status["lease"]) is not None and has_open_lapse(lease):
+        yield Finding("lease.lapsed", describe_own_lease(lease))
+    elif lease is not None and lease["overdue"]:
         yield Finding("lease.overdue", describe_own_lease(lease))
     totals = status["protection"]
     command = backup_command(config.backup_to, "" if "backup.same_disk" in status["backup_warnings"] else account.place)

@@ -39,6 +39,7 @@ from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.open_home import open_store
 from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
+from node.sessions.storage.own_lease import describe_absence
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.sessions.storage.tiers import chunks_of
 from node.store import StoreBusyError
@@ -99,7 +100,7 @@ def plan_move(home: Home, request: MoveRequest) -> MovePlan:
     departure = None
     with suppress(NoDaemonError):
         departure = ask(home.path, LEAVE)
-    changes = (*_describe_departure(old.genesis.name, departure), *arrival)
+    changes = (*_describe_departure(old, departure), *arrival)
     return MovePlan(old, changes, tuple(_obstacles(home, departure)), _count_missing(home))
 
 
@@ -176,10 +177,12 @@ def _obstacles(home: Home, departure: LeaveResult | None) -> Iterator[str]:
         yield f"this node stores {replicas} for other members: run `lucid-node leave` first"
 
 
-def _describe_departure(name: str, departure: LeaveResult | None) -> Iterator[str]:
+def _describe_departure(terms: NetworkTerms, departure: LeaveResult | None) -> Iterator[str]:
+    name = terms.genesis.name
     yield f"This node leaves {name}. It keeps its recordings and their final anchors, but not its copy of the chain."
     yield "Anchors that are not final yet are lost. Coins, LUCID and standing access do not move."
-    yield f"Your encrypted replicas stay on the members of {name}, where `delete` and `restore` cannot reach them."
+    yield f"`delete` and `restore` can no longer reach your encrypted replicas in {name}."
+    yield describe_absence(terms)
     if departure is None:
         return
     if _is_stalled(departure):

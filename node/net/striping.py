@@ -37,6 +37,8 @@ class Source(NamedTuple):
     node: NodeId
     what: Replica
     decode: Callable[[bytes, int], bytes]
+    on_refusal: Callable[[], None] = lambda: None
+    """Called if the node answers that it does not have the replica."""
 
 
 class Stripe:
@@ -164,7 +166,10 @@ async def _fill(swarm: Swarm, source: Source, stripe: Stripe, stripes: Stripes, 
                     stripe.at += len(wanted)
                     if stripe.at >= stripe.end:
                         break  # the rest has been reassigned
-    except (PeerUnreachableError, PeerRejectedError):
+    except PeerUnreachableError:
+        return False
+    except PeerRejectedError:
+        source.on_refusal()
         return False
     finally:
         done = stripe.at >= stripe.end

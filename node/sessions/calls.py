@@ -421,6 +421,9 @@ class RestoreCounts(TypedDict):
     incomplete: Annotated[int, "Sessions that still have a missing or damaged chunk."]
     deleted: Annotated[int, "Deleted sessions that were skipped."]
     reason: Annotated[str, "Why the last chunk could not be fetched."]
+    chunks_lost: NotRequired[Annotated[int, "Missing chunks that every storage node has answered it does not have."]]
+    lost: NotRequired[Annotated[int, "Incomplete sessions that have such a chunk."]]
+    lost_sessions: NotRequired[Annotated[list[Hex], "The first 20 of them."]]
 
 
 class RestoreOutcome(TypedDict):
@@ -429,6 +432,7 @@ class RestoreOutcome(TypedDict):
     missing: Annotated[int, "Sessions that have not been restored yet."]
     session: NotRequired[Annotated[Hex, "The session, if one was given. The fields below are present otherwise."]]
     known: NotRequired[Annotated[int, "Sessions on this disk."]]
+    records_lost: NotRequired[Annotated[int, "Missing sessions whose records no storage node has."]]
     pages_missing: NotRequired[Annotated[int, "Pages of the session index that have not been fetched."]]
     pages_lost: NotRequired[Annotated[int, "Missing pages that no storage node lists."]]
     unreadable: NotRequired[Annotated[int, "Parts of the session index that this node's keys cannot decrypt."]]

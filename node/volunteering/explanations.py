@@ -58,7 +58,8 @@ def _describe_stall(stalled: Sequence[StalledRepair], action: str) -> str:
     return (
         f"recordings of {_name_some([repair['owner'] for repair in stalled])} that have too few copies, because the "
         f"allowance for owners without a share is used up: {action} "
-        f"`lucid-node store limit {shell_word(owner)} SIZE` to give an owner space of its own, or raise store.replicas_gb"
+        f"`lucid-node store limit {shell_word(owner)} SIZE` to give an owner space of its own; "
+        "a larger store.replicas_gb helps too"
     )
 
 

@@ -1,14 +1,17 @@
 """The `service` commands: run the node as a systemd service."""
 
 import argparse
+from contextlib import suppress
 
 from node.appliance import firewall, service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME, unit
 from node.commands.installation import completion
 from node.commands.options import CommandParser, logged, not_logged
-from node.exits import DONE, NO, UnavailableError
+from node.exits import DONE, NO, CommandError, UnavailableError
 from node.home.data_directory import Home
+from node.network_spec.membership import joined_network
+from node.sessions.storage.own_lease import describe_absence
 from node.text.console import Console
 from node.updates import systemd_units
 from node.wallet.passphrases import passphrase_of, vault_bytes
@@ -65,6 +68,9 @@ def uninstall(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Stop and remove the service, and keep the data directory."""
     there, kept = systemd_units.uninstall_service(home)
     console.say(f"The service was removed; {kept} was not changed." if there else "The service was not installed.")
+    with suppress(CommandError):  # a damaged network file must not fail the removal
+        if there and (terms := joined_network(Home(kept))) is not None:
+            console.say(describe_absence(terms))
     if (versions := Versions.ours()).running:
         console.say(
             f"The versions installed by automatic updates remain in {versions.path}: "

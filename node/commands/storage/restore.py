@@ -8,6 +8,8 @@ from node.commands.options import CommandParser, logged
 from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
 from node.home.data_directory import Home
+from node.network_spec.membership import joined_network
+from node.network_spec.storage_terms import describe_lease
 from node.sessions.calls import RESTORE, RestoreArguments, RestoreResult
 from node.sessions.keys.missing_keys import KEYS_MISSING
 from node.text.console import Console, format_count, size
@@ -16,6 +18,7 @@ _BACKUP: Final = "`lucid-node backup restore DIR` restores the contents of your 
 _RESULT: Final = (
     *("sessions", "missing", "chunks", "deleted", "known", "chunks_missing", "incomplete"),
     *("pages_missing", "pages_lost", "unreadable", "unindexed_chunks", "holders_unreached", "holders_outdated"),
+    *("chunks_lost", "lost", "records_lost"),
 )
 
 
@@ -40,7 +43,11 @@ def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"Session {result['session'][:12]} is on this disk, and all its chunks are intact.")
     elif not args.session and not problems:
         console.say(_summary(result, with_chunks=args.all))
-    console.result({**{name: result.get(name, 0) for name in _RESULT}, "complete": not problems})
+    terms = joined_network(home) if not args.session and _may_have_lapsed(result) else None
+    if terms is not None and (lease := describe_lease(terms)) is not None:
+        console.say(f"Members may have removed replicas if this node was away for longer than the lease of {lease}.")
+    counts = {name: result.get(name, 0) for name in _RESULT}
+    console.result({**counts, "lost_sessions": result.get("lost_sessions", []), "complete": not problems})
     return max((code for code, _ in problems), default=DONE)
 
 
@@ -81,6 +88,22 @@ def _summary(done: RestoreResult, *, with_chunks: bool) -> str:
     return f"This node has {format_count(done['known'], 'session')}, {rest}."
 
 
+def _may_have_lapsed(result: RestoreResult) -> bool:
+    return not result["known"] or any(result.get(name) for name in ("chunks_lost", "records_lost", "pages_lost"))
+
+
+def _losses(result: RestoreResult) -> Iterator[str]:
+    """Yield what no storage node has, so that another attempt is useless."""
+    answered = "Every storage node has answered, and none has"
+    if records := result.get("records_lost", 0):
+        yield f"{answered} the records of {format_count(records, 'session')}: {_BACKUP}."
+    if chunks := result.get("chunks_lost", 0):
+        names = ", ".join(session[:12] for session in result["lost_sessions"])
+        more = " and others" if result["lost"] > len(result["lost_sessions"]) else ""
+        sessions = format_count(result["lost"], "session")
+        yield f"{answered} {format_count(chunks, 'chunk')} of {sessions} ({names}{more}): {_BACKUP}."
+
+
 def _problems(result: RestoreResult) -> Iterator[tuple[int, str]]:
     """Yield each reason why the restore is not complete, with its exit code."""
     later = "Run this command again when more of the network is online."
@@ -92,12 +115,13 @@ def _problems(result: RestoreResult) -> Iterator[tuple[int, str]]:
     if lost:
         pages = format_count(lost, "page")
         yield NO, f"The storage nodes no longer have {pages} of your session index. If sessions are missing, {_BACKUP}."
-    if result["missing"]:
-        yield UNAVAILABLE, f"Could not fetch the records of {format_count(result['missing'], 'session')}. {later}"
-    if result["incomplete"]:
+    if (records := result["missing"] - result.get("records_lost", 0)) > 0:
+        yield UNAVAILABLE, f"Could not fetch the records of {format_count(records, 'session')}. {later}"
+    if result["incomplete"] > result.get("lost", 0) or result["chunks_missing"] > result.get("chunks_lost", 0):
         chunks = format_count(result["chunks_missing"], "chunk")
         sessions = format_count(result["incomplete"], "session")
         yield UNAVAILABLE, f"Could not fetch {chunks} of {sessions}: {result['reason']}."
+    yield from ((UNAVAILABLE, sentence) for sentence in _losses(result))
     if result["unreadable"]:
         yield NO, f"{KEYS_MISSING[0].upper()}{KEYS_MISSING[1:]}."
     if result["unindexed_chunks"]:

@@ -9,7 +9,7 @@ surveys every storage node in the peer directory. See docs/internals/architectur
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import groupby
 from typing import Final, TypeVar
@@ -39,7 +39,7 @@ from node.sessions.library import SessionLibrary
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.sessions.replicas.replication import Replication
-from node.sessions.replicas.restore import AT_ONCE, ReplicaFetcher, ReplicaNotFoundError
+from node.sessions.replicas.restore import AT_ONCE, ReplicaFetcher, ReplicaLostError, ReplicaNotFoundError
 from node.sessions.replicas.survey import Survey
 from node.store import CommitConflictError, Delete, Put
 from pipeline.session import cause
@@ -52,6 +52,8 @@ PROBED: Final = 8
 """The number of peers that a node without chunks surveys automatically. If any holds replicas, all are surveyed."""
 WINDOW_FILES: Final = 16_384
 """The files that are grouped by storage node at a time. More need fewer dials, and about 1.5 kB of memory each."""
+_NAMED: Final = 20
+"""The sessions with lost chunks whose IDs a restore reports."""
 
 Rows = list[Put | Delete]
 SessionChunks = dict[Digest, Placement | None]
@@ -75,6 +77,11 @@ class RestoreProgress:
     deleted: int = 0
     reason: str = ""
     """Why the last chunk could not be fetched."""
+    chunks_lost: int = 0
+    """Missing chunks that no storage node has."""
+    lost: int = 0
+    """Incomplete sessions that have such a chunk."""
+    lost_sessions: list[str] = field(default_factory=list)
 
     def count_chunk(self, size: int) -> None:
         """Count a chunk that has been fetched and stored."""
@@ -113,6 +120,8 @@ class Restoration:
         self.on_restored: Callable[[SessionId], None] = lambda _session: None
         self.unrestored = 0
         """Sessions in the index whose records are not on this disk."""
+        self.lost_records = set[SessionId]()
+        """Those of them whose metadata archive no storage node had at the last attempt."""
         self._learned = trio.Event()
         self._lock = trio.Lock()
         self._is_log_unread = True
@@ -135,6 +144,7 @@ class Restoration:
         delays = RetryDelays(self._look_s, 3600)
         retry_at = 0.0
         known = (0, 0, 0, 0)
+        tried = set[NodeId]()
         while True:
             self._learned = trio.Event()
             if probes > 0:
@@ -144,7 +154,9 @@ class Restoration:
             await self._read_log()
             if self._is_work_left() or self.survey.adopted > known[0]:
                 state = self._state()
-                if state != known or trio.current_time() >= retry_at:
+                has_new_peer = not tried.issuperset(self._connected())
+                if state != known or has_new_peer or trio.current_time() >= retry_at:
+                    tried = {*(tried if has_new_peer else ()), *self._connected()}
                     pause_s = delays.next(restart=state != known)
                     with suppress(NoSpaceError):  # `restore` and the disk's own alert report it
                         await self.restore_records(RestoreProgress())
@@ -249,6 +261,7 @@ class Restoration:
             await self._store.commit([row for rows in sessions.values() for row in rows])
             self.unrestored = max(0, self.unrestored - len(sessions))
             for session, rows in sessions.items():
+                self.lost_records.discard(session)
                 progress.sessions += 1
                 self.on_restored(session)
                 self._log.info("session.restored", session=session, chunks=sum(row.table == "chunks" for row in rows))
@@ -258,6 +271,7 @@ class Restoration:
         is_deleted = await self._is_deleted(session)
         is_here = self._store.peek("sessions", (session,)) is not None
         if is_here or is_deleted:
+            self.lost_records.discard(session)
             await self._store.commit(_pointer_rows(pointers, keep_editions=is_here))
             self.unrestored = max(0, self.unrestored - 1)
         elif (fetched := await self._fetch_archive(pointers)) is not None:
@@ -270,6 +284,7 @@ class Restoration:
         """
         session = pointers[0].session
         hints = await self._restore.hints(session)
+        is_lost = True
         for pointer in sorted(pointers, key=lambda placement: not self._inventory.copies(placement.chunk)):
             secret = self._library.secrets.session_secret(pointer.generation, session)
             try:
@@ -281,10 +296,15 @@ class Restoration:
                 )
             except (ReplicaNotFoundError, MalformedError) as problem:
                 self._log.debug("session.missing", session=session, reason=problem)
+                is_lost &= isinstance(problem, ReplicaLostError)
                 continue
             for file, sealed in zip((pointer, *parts), data, strict=True):
                 await self._restore.save(file.chunk, sealed)
             return _archive_rows(archive, pointer, parts)
+        if is_lost:
+            self.lost_records.add(session)
+        else:
+            self.lost_records.discard(session)
         return None
 
     async def _file(self, placement: Placement, hints: Mapping[bytes, Holders]) -> bytes:
@@ -316,19 +336,22 @@ class Restoration:
             progress.deleted += 1
             return
         drawn = [placement for placement in placements.values() if placement is not None]
-        reasons = [
-            str(failure)
-            for failure in await self._restore.fetch_missing(drawn, progress.count_chunk, read_moved=read_moved)
-        ]
+        failures = await self._restore.fetch_missing(drawn, progress.count_chunk, read_moved=read_moved)
+        lost = [failure for failure in failures if isinstance(failure, ReplicaLostError)]
+        reasons = [str(failure) for failure in failures if not isinstance(failure, ReplicaLostError)]
         reasons += [
             f"chunk {file.hex()[:12]} was never placed on a storage node, so only a backup can restore it"
             for file, placement in placements.items()
             if placement is None and not await self._restore.is_here(file, read_moved=read_moved)
         ]
-        if reasons:
-            progress.chunks_missing += len(reasons)
+        if reasons or lost:
+            progress.chunks_missing += len(reasons) + len(lost)
             progress.incomplete += 1
-            progress.reason = reasons[-1]
+            progress.reason = reasons[-1] if reasons else progress.reason or str(lost[-1])
+        if lost:
+            progress.chunks_lost += len(lost)
+            progress.lost += 1
+            progress.lost_sessions = [*progress.lost_sessions, session.hex()][:_NAMED]
         # The metadata archive is needed only to encode it for a new storage node: its records are here already.
         await self._restore.fetch_missing(self._replication.archive_placements(session), lambda _size: None)
 

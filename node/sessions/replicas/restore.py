@@ -55,6 +55,10 @@ class ReplicaNotFoundError(LucidError):
     """No reachable storage node has the file. A later attempt may succeed, because nodes go offline and return."""
 
 
+class ReplicaLostError(ReplicaNotFoundError):
+    """Every storage node in the network has answered that it does not have the file."""
+
+
 class FetchTarget(NamedTuple):
     """A file to fetch from storage nodes."""
 
@@ -64,6 +68,8 @@ class FetchTarget(NamedTuple):
     is_intact: Callable[[bytes | bytearray], bool]
     hints: Holders
     """Its storage nodes according to the index."""
+    on_refusal: Callable[[tuple[NodeId, int]], None] = lambda _holder: None
+    """Called with each node and replica for which the node answers that it does not have it."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -192,6 +198,8 @@ class ReplicaFetcher:
 
     async def fetch(self, sought: FetchTarget, *, search: bool = True) -> bytes:
         """Fetch and verify a file from its storage nodes, or with `search` any. Raises ReplicaNotFoundError."""
+        refused = set[tuple[NodeId, int]]()
+        sought = sought._replace(on_refusal=refused.add)
         order = sought.order
         asked = list(dict.fromkeys([*self._inventory.recorded_holders(order.chunk), *sought.hints]))
         holders = await self._gather(sought, asked)
@@ -205,12 +213,21 @@ class ReplicaFetcher:
             ]
             holders = await self._gather(sought, sorted(others, key=lambda candidate: candidate[0] not in self._served))
             asked += others
-        if holders is None:
-            nodes = len({node for node, _ in asked} - {self.me})
-            raise ReplicaNotFoundError(
-                f"none of {nodes} possible storage nodes sent {order.chunk.hex()[:12]}: try again later"
+        if holders is not None:
+            return holders
+        chunk = order.chunk.hex()[:12]
+        if search and self._has_everyone_answered({node for node, j in asked if (node, j) not in refused}):
+            raise ReplicaLostError(
+                f"every storage node has answered, and none has {chunk}: "
+                "only a backup can restore it, with `lucid-node backup restore DIR`"
             )
-        return holders
+        nodes = len({node for node, _ in asked} - {self.me})
+        raise ReplicaNotFoundError(f"none of {nodes} possible storage nodes sent {chunk}: try again later")
+
+    def _has_everyone_answered(self, undecided: set[NodeId]) -> bool:
+        """Return whether a search has ruled out all of today's storage nodes. Those that have left do not count."""
+        members = self._inventory.storage_nodes() - {self.me}
+        return bool(members) and members.isdisjoint(undecided)
 
     async def _gather(self, sought: FetchTarget, holders: Holders) -> bytes | None:
         up = set(self._connected())
@@ -241,7 +258,9 @@ class ReplicaFetcher:
             self._served.add(node)
             return encode(data, replica_key(sought.secret, order.chunk, j), at)
 
-        return Source(node, Replica(order.chunk, order.roots[j], order.size), decode)
+        return Source(
+            node, Replica(order.chunk, order.roots[j], order.size), decode, lambda: sought.on_refusal((node, j))
+        )
 
     # Files of sessions
 

@@ -82,6 +82,7 @@ class RestoreApi:
         return {
             "missing": restoration.unrestored,
             "known": known,
+            "records_lost": len(restoration.lost_records),
             "pages_missing": pages,
             "pages_lost": lost,
             "unreadable": unreadable,
@@ -108,6 +109,11 @@ class RestoreApi:
             await self._restoration.restore_chunks(session, progress, read_moved=bool(request.args.get("verify")))
         elif (entry := await self._annotations.entry(session)) is not None and entry.deletion is not None:
             progress.deleted += 1
+        elif session in self._restoration.lost_records:
+            raise UnavailableError(
+                f"every storage node has answered, and none has the records of session {session.hex()[:12]}: "
+                "only a backup can restore it, with `lucid-node backup restore DIR`"
+            )
         else:
             raise UnavailableError(
                 f"the records of session {session.hex()[:12]} could not be fetched: its storage nodes are offline, "

@@ -11,7 +11,7 @@ from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import AdoptReplicas, Place, RejectReplica, Uncounted
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.offers import allowance
-from node.sessions.replicas.restore import FetchTarget, ReplicaFetcher
+from node.sessions.replicas.restore import FetchTarget, ReplicaFetcher, ReplicaLostError, ReplicaNotFoundError
 from tests.node.overlay.replica_eras import announce, run
 from tests.node.overlay.replica_steps import DATA, OWNER, custody, events, receipt_of, reply_to, settled
 from tests.node.overlay.replica_world import FAST, Site, World, node_id
@@ -190,6 +190,25 @@ async def test_restore_asks_a_node_that_was_rejected_while_its_disk_was_away():
     fetcher = OnlyCopy(OWNER, None, owner.machine.inventory, survey, None, None, None, None, tuple)
     order = SimpleNamespace(chunk=chunk, deposit=lambda *_: custody(owner, chunk).deposit)
     assert await fetcher.fetch(FetchTarget(order, b"", bool, ())) == DATA
+
+
+@pytest.mark.parametrize("offline", [0, 1])
+async def test_restore_advises_another_attempt_only_while_a_storage_node_is_silent(offline):
+    world, chunk = settled()
+    owner, silent = world.sites[OWNER], sorted(world.holders(chunk))[:offline]
+
+    class Emptied(ReplicaFetcher):
+        async def _gather(self, sought, holders):
+            for holder in holders:
+                if holder[0] not in silent:
+                    sought.on_refusal(holder)
+
+    survey = SimpleNamespace(has_listed_recently=lambda _node: False)
+    fetcher = Emptied(OWNER, None, owner.machine.inventory, survey, None, None, None, None, tuple)
+    order = SimpleNamespace(chunk=chunk, deposit=lambda *_: custody(owner, chunk).deposit)
+    with pytest.raises(ReplicaNotFoundError, match="try again later" if offline else "only a backup") as raised:
+        await fetcher.fetch(FetchTarget(order, b"", bool, ()))
+    assert isinstance(raised.value, ReplicaLostError) == (not offline)
 
 
 def test_refusing_node_is_replaced_but_keeps_its_replica():

@@ -106,7 +106,7 @@ async def test_stale_pointer_to_merged_page_does_not_fail_restore(tmp_path):
             assert (reader.lost_pages(survey.has_listed_recently), reader.lost_pages(lambda _node: False)) == (1, 0)
 
 
-async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_path):
+async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_path, capfd):
     made = small()
     session, first, second = made.opening.session.hex(), made.chunks[0].file, made.chunks[1].file
     async with network_with_storage_nodes(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
@@ -121,11 +121,15 @@ async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_
         for holder in holders:
             for root in owner.replication.placement(second).roots:
                 holder.replicas.discard(root)
-        with pytest.raises(UnavailableError, match="none of 3 possible storage nodes"):
+        with pytest.raises(UnavailableError, match="every storage node has answered, and none has"):
             await call(owner, "restore", session=session)
         result = await call(owner, "restore", all=True)
         assert (result["chunks_missing"], result["incomplete"]) == (1, 1)
+        assert (result["chunks_lost"], result["lost_sessions"]) == (1, [session])
         assert await exit_code_of_restore(owner) == 3
+        printed = capfd.readouterr().out
+        assert f"has answered, and none has 1 chunk of 1 session ({session[:12]})" in printed
+        assert "again" not in printed
 
 
 async def test_unindexed_chunks_are_reported(tmp_path, monkeypatch):

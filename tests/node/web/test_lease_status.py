@@ -9,7 +9,7 @@ from consensus.encoding import encode
 from node.control.client import NoDaemonError
 from node.health.check_home import check_backup
 from node.health.status import protection_status
-from node.overlay.replicas.leases import OWN_RENEWAL
+from node.overlay.replicas.leases import LATE_RETURN, OWN_RENEWAL
 from node.sessions.open_home import open_store
 from node.sessions.storage import own_lease
 from node.store import Put
@@ -24,8 +24,8 @@ pytestmark = pytest.mark.component
 async def test_term_is_shown_and_a_missed_renewal_is_reported(
     ann: Operator, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def warnings() -> list[str]:
-        return [finding.mend for finding in check_backup(machine.home) if finding.code == "lease.overdue"]
+    def warnings(code: str = "lease.overdue") -> list[str]:
+        return [finding.mend for finding in check_backup(machine.home) if finding.code == code]
 
     assert "Lease:" not in await page_of(ann)
     file = machine.path.with_name("club.network")
@@ -46,3 +46,10 @@ async def test_term_is_shown_and_a_missed_renewal_is_reported(
     monkeypatch.setattr(own_lease, "OVERDUE_MS", 0)
     (warning,) = await run_sync(warnings)
     assert warning.startswith("no storage node has confirmed your lease of 2 years since")
+    async with open_store(machine.home) as store:
+        await store.commit([Put("replicas", LATE_RETURN, encode([0]))])
+    (warning,) = await run_sync(warnings, "lease.lapsed")
+    assert warning.startswith("your lease of 2 years had run out when this node returned")
+    assert "It had run out when this node returned" in (await ann.client.get("/")).text
+    monkeypatch.setattr(own_lease, "_CHECKING_MS", 0)
+    assert await run_sync(warnings, "lease.lapsed") == []
