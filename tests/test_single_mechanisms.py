@@ -1,9 +1,11 @@
-"""House rules: one way to start, enter and talk to a Python process, one handover of keys, and one backoff."""
+"""House rules: one way to start, enter and talk to a Python process, to hand over keys, to back off and to wait long."""
 
 import re
 from pathlib import Path
 
 import pytest
+
+from tests.long_waits import long_waits
 
 ROOT = Path(__file__).parent.parent
 PROGRAMS = {"node/__main__.py", "netsim/__main__.py"}
@@ -55,6 +57,11 @@ RULES = {
         {"node/wallet/child_keys.py"},
         ["seal_vault(replace(secrets, eras=None), None)", "open_vault(pipe.read(), None)"],
     ),
+    "stream a response with node.web.streaming, which closes its generator": (
+        r"\bStreamingResponse\b",
+        {"node/web/streaming.py"},
+        ["return StreamingResponse(parts)"],
+    ),
     "double a delay with consensus.backoff": (
         (
             r"(?m)^(?=.*(?:\*|<<)).*?"  # the rest is slow, so it gets only the lines that can match
@@ -65,7 +72,40 @@ RULES = {
         {"consensus/backoff.py"},
         ["pause *= 2", "n = min(2 * n, MOST)", "wait = min(MOST, wait * 2)", "retry_ms << n", "sleep(2**attempt)"],
     ),
+    "read the clock that counts a suspension with pipeline.clock.uptime_ms": (
+        r"time\.CLOCK_BOOTTIME",
+        {"pipeline/clock.py", "pipeline/sources/screen.py"},  # it converts the timestamps of several clocks
+        ["time.clock_gettime(time.CLOCK_BOOTTIME)"],
+    ),
 }
+
+AWAKE_TIME = {
+    "it limits work, and none is done during a suspension": (
+        "node/access/visiting/visit_process.py:wait_for_ending",
+        "node/sessions/replicas/custodian.py:_download",
+        "node/sessions/replicas/download_audit.py:_download",
+    ),
+    "it paces work or retries, and nothing expires meanwhile": (
+        "node/joining/sync/history.py:run",
+        "node/payouts/payrolls/due_watch.py:run",
+        "node/sessions/replicas/disk_upkeep.py:_compare_file",
+        "node/sessions/replicas/review.py:run",
+        "pipeline/sources/capture.py:capture",
+    ),
+    "an audit just after waking would blame a storage node for the lost connection": (
+        "node/sessions/replicas/download_audit.py:run",
+    ),
+    "it only frees what is unused": (
+        "node/alerts/desktop.py:_show",
+        "node/joining/sync/server.py:run",
+        "node/search/api.py:release_when_idle",
+    ),
+    "it lasts seconds, although it is computed from the calendar": (
+        "node/net/host.py:_watch_timers",
+        "node/net/presence.py:_keep_registry",
+    ),
+}
+"""The functions whose long waits stay on trio's clock, under the reason."""
 
 
 @pytest.fixture(scope="module")
@@ -79,3 +119,29 @@ def test_mechanism_exists_once(sources, remedy):
     pattern, allowed, violations = RULES[remedy]
     assert [text for text in violations if not re.search(pattern, text)] == []
     assert {path for path, text in sources.items() if re.search(pattern, text)} == allowed, remedy
+
+
+@pytest.mark.parametrize(
+    ("body", "is_long"),
+    [
+        ("await trio.sleep(3600)", True),
+        ("with trio.move_on_after(RENEWED_MS / 1000): pass", True),
+        ("due = trio.current_time() + RENEWED_MS / 1000; await trio.sleep_until(due)", True),
+        ("delays = RetryDelays(1, RENEWED_MS / 1000); await trio.sleep(delays.next())", True),
+        ("await trio.sleep(self._epoch_s)", True),
+        ("await trio.sleep((opens - clock.now()) / 1000)", True),
+        ("await trio.sleep(min(POLL_S, self._epoch_s))", False),
+        ("await trio.sleep(POLL_S)", False),
+    ],
+)
+def test_long_wait_is_recognised(body, is_long):
+    source = f"RENEWED_MS: Final = 24 * 3_600_000\nPOLL_S = 5\nasync def run():\n    {body}\n"
+    assert long_waits({"a.py": source}) == ({"a.py:run"} if is_long else set())
+
+
+def test_long_waits_count_a_suspension(sources):
+    product = {path: text for path, text in sources.items() if not path.startswith(("netsim/", "node/testbed/"))}
+    excused = {wait for waits in AWAKE_TIME.values() for wait in waits}
+    waits = long_waits(product)
+    assert not waits - excused, "use node.runtime.calendar_waits, or give the reason in AWAKE_TIME"
+    assert not excused - waits, "remove these from AWAKE_TIME"
