@@ -32,9 +32,8 @@ class UnlinkedHistoryError(LucidError):
     """The evidence shows neither that a checkpoint and a trusted block share a history, nor that they conflict."""
 
 
-def last_final(chain: FinalChain, *old: FinalChain) -> TrustedBlock:
+def last_final(chain: FinalChain) -> TrustedBlock:
     """Return a node's last final block."""
-    chain = old[0] if old else chain
     epoch, block = chain.final
     return TrustedBlock(epoch, chain.past.height, block, blake3(spell_voters(chain.voters)).digest())
 
