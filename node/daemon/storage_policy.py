@@ -7,7 +7,7 @@ from consensus.ids import NodeId
 from consensus.members.roster import AWAKE_EPOCHS
 from node.daemon.context import DaemonContext
 from node.home.settings import Config
-from node.network_spec.storage_exclusion import is_excluded
+from node.network_spec.storage_exclusion import has_share, is_excluded
 from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, REASONS
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.volunteering.owners import owner_limits
@@ -35,11 +35,12 @@ def storage_policy(context: DaemonContext, state: State | None, config: Config) 
         return policy
     at = state.checkpoint
     known = {*adverts, *(() if at.roster is None else at.roster.decisions)}
+    without_vote = {node for node in known if has_share(at.roster, node)}
     final_lag = context.calendar.epoch(context.host.clock.now()) - at.final.hour
     is_on_time = context.chain is not None and context.chain.participant.is_on_time
     return policy._replace(
         excluded=frozenset(node for node in known if is_excluded(at.roster, node)),
-        admitted=frozenset(at.key_of if at.roster is None else at.roster.admitted),
+        admitted=frozenset(at.key_of if at.roster is None else at.roster.admitted) | without_vote,
         contributors=frozenset(
             NodeId(node)
             for node, credit in at.tally.sums.items()

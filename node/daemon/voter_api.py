@@ -1,10 +1,12 @@
 """The calls about the voters, and the endorsements with which a leaving voter hands over its vote."""
 
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
 import trio
 
+from consensus.blocks.checkpoint import Checkpoint
 from consensus.blocks.finality import quorum_size
 from consensus.blocks.state import State
 from consensus.ids import Millis, NodeId
@@ -17,15 +19,16 @@ from node.control.server import ControlServer, Request
 from node.daemon.chain_status import chain_status
 from node.daemon.context import DaemonContext
 from node.daemon.voter_departure import resignations_to_second, vote_handover
-from node.daemon.voter_status import ROLES, endorsers, is_admitted, last_traces, role_of
+from node.daemon.voter_status import ROLES, endorsers, is_admitted, last_traces, role_of, uptimes
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.peer_names import ID_DIGITS, PeerNames
 from node.net.contacts import read_contacts
 from node.network_spec import calls
-from node.network_spec.storage_exclusion import is_excluded, is_marker, next_marker
+from node.network_spec.storage_exclusion import has_share, is_excluded, is_marker, next_marker, next_share_marker
 from node.overlay.consensus.agreement import Endorsed
 from node.overlay.feeds.advert import LEAVING
 
+_STATES: Final = ("sent", "included", "decided")
 _REFUSALS: Final = {
     Reason.NO_ENDORSEMENTS: (
         "this network follows consensus rules 1, under which voters cannot be admitted or dismissed: "
@@ -44,6 +47,33 @@ _REFUSALS: Final = {
         "other nodes can only become voters by their work"
     ),
 }
+
+
+def _ballots(state: State, voter: NodeId, node: NodeId, *, vote: bool, share: bool) -> Iterator[Ballot]:
+    """Yield the ballots that must still be decided for a node to have a vote, a share without one, or neither.
+
+    A node with only a share is also dismissed, because its work could otherwise make it a voter.
+    """
+    at = state.checkpoint
+    marker = next_share_marker(at.roster, node)
+    if has_share(at.roster, node) != share:
+        yield Ballot(marker, admit=False, voter=voter)
+    elif len(endorsers(state).get((marker, False), ())) >= quorum_size(len(at.voters)):
+        # The opposite takes effect when this epoch ends.
+        yield Ballot(next_share_marker(at.roster, node, skip=1), admit=False, voter=voter)
+    if is_admitted(at, node) != vote:
+        yield Ballot(node, vote, voter)
+
+
+def _open_requests(
+    at: Checkpoint, asked: Mapping[tuple[NodeId, bool], list[NodeId]], node: NodeId
+) -> tuple[list[NodeId], list[NodeId], list[NodeId]]:
+    """Return the voters that ask to admit a node, to admit it without a vote, and to dismiss it."""
+    admitting, dismissing = asked.get((node, True), []), asked.get((node, False), [])
+    changing_share = asked.get((next_share_marker(at.roster, node), False), [])
+    if has_share(at.roster, node):
+        return admitting, [], sorted({*dismissing} | ({*changing_share} - {*admitting}))
+    return admitting, changing_share, sorted({*dismissing} - {*changing_share})
 
 
 class VoterApi:
@@ -114,16 +144,18 @@ class VoterApi:
         for node, epoch in last_traces(state).items():
             seen[node] = max(context.calendar.starts(epoch), seen.get(node, Millis(0)))
         connected = {context.me, *context.peer.connected}
+        uptime_of = uptimes(at)
         rows = list[calls.MemberRow]()
         for node in self._known_nodes(state):
             role = role_of(at, node)
+            admitting, sharing, dismissing = _open_requests(at, asked, node)
             rows.append(
                 {
                     "node": node.hex(),
                     "role": "waiting" if role == "member" and (node, True) in asked else role,
                     "admitted": is_admitted(at, node),
-                    "admit": [voter.hex() for voter in asked.get((node, True), ())],
-                    "dismiss": [voter.hex() for voter in asked.get((node, False), ())],
+                    "admit": [voter.hex() for voter in admitting],
+                    "dismiss": [voter.hex() for voter in dismissing],
                     "connected": node in connected,
                     "last_seen": seen.get(node),
                     "has_address": bool(context.book.locate(node)),
@@ -132,6 +164,9 @@ class VoterApi:
                     "storage_endorsers": [
                         voter.hex() for voter in asked.get((next_marker(at.roster, node), False), ())
                     ],
+                    "no_vote": has_share(at.roster, node) and not is_admitted(at, node),
+                    "admit_no_vote": [voter.hex() for voter in sharing],
+                    "uptime": uptime_of.get(node),
                 }
             )
         rows.sort(key=lambda row: (ROLES.index(row["role"]), row["node"]))
@@ -151,14 +186,22 @@ class VoterApi:
             if is_excluded(at.roster, node) != admit:
                 return {"node": node.hex(), "state": "decided", "needed": 0}
             return self._request(state, node, Ballot(next_marker(at.roster, node), admit=False, voter=self._context.me))
-        if admit and node in at.expelled:
+        share = admit and request.args.get("no_vote", False)
+        vote = admit and not share
+        if vote and node in at.expelled:
             raise CheckFailedError(
                 f"{node.hex()[:ID_DIGITS]} was expelled for signing conflicting messages and can never vote again: "
                 "its operator must join with a new identity"
             )
-        if is_admitted(at, node) == admit:
-            return {"node": node.hex(), "state": "decided", "needed": 0}
-        return self._request(state, node, Ballot(node, admit, self._context.me))
+        results = [
+            self._request(state, node, ballot)
+            for ballot in _ballots(state, self._context.me, node, vote=vote, share=share)
+        ]
+        return {
+            "node": node.hex(),
+            "state": min((result["state"] for result in results), key=_STATES.index, default="decided"),
+            "needed": max((result["needed"] for result in results), default=0),
+        }
 
     def _request(self, state: State, node: NodeId, ballot: Ballot) -> calls.EndorseResult:
         at = state.checkpoint

@@ -8,6 +8,7 @@ from typing import Final
 
 from consensus.blocks.checkpoint import Checkpoint, active_voters
 from consensus.blocks.finality import votes_needed
+from consensus.blocks.membership import candidates
 from consensus.blocks.state import State
 from consensus.calendar import Timeline
 from consensus.ids import NodeId
@@ -19,6 +20,8 @@ from node.network_spec.calls import FinalityStatus
 ROLES: Final = ("voter", "admitted", "absent", "waiting", "member", "expelled")
 """The roles of a node, in the order in which they are listed."""
 _LAST_TWO_EPOCHS: Final = 0b11
+_UPTIME_EPOCHS: Final = 24
+"""A shorter registration says little about a node's uptime, because it may not include a night."""
 
 
 def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> FinalityStatus:
@@ -87,6 +90,11 @@ def endorsers(state: State) -> Mapping[tuple[NodeId, bool], list[NodeId]]:
         if voter in voters:
             endorsers.setdefault((node, admit), []).append(voter)
     return endorsers
+
+
+def uptimes(at: Checkpoint) -> Mapping[NodeId, int]:
+    """Return the witnessed uptime, in thousandths, of the nodes that have been registered for long enough."""
+    return {one.node: one.uptime for one in candidates(at, at.epoch) if one.registered >= _UPTIME_EPOCHS}
 
 
 def last_traces(state: State) -> Mapping[NodeId, int]:

@@ -121,7 +121,8 @@ def _describe_restore_wait(status: FinalityStatus, *, is_isolated: bool = False)
         case "own_quorum":
             return (
                 "this node was restored, and may have finalised blocks that no other current voter has seen: "
-                f"let it connect to every member, compare the final checkpoint in `lucid-node status`, then {way_out}"
+                f"let it connect to every member, compare the final checkpoint in `lucid-node status --verbose`, "
+                f"then {way_out}"
             )
         case _:
             pass
@@ -196,8 +197,8 @@ def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Ite
 def describe_newer_terms(peer: str) -> str:
     """Return the warning for a node that has missed a change of the storage terms."""
     return (
-        f"the network has changed its copies or its lease: ask member {peer[:ID_DIGITS]} for the new network file "
-        "or an invitation, and run `lucid-node network update FILE`"
+        f"the network has changed its copies or its lease, and this node has the new file from {peer[:ID_DIGITS]}: "
+        "review and install it with `lucid-node network update`"
     )
 
 

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.params import RULES_1, RULES_3
 from node.control.client import ask
@@ -22,17 +22,44 @@ WAIT_S_MIN: Final = 120
 """An endorsement that is in no block after WAIT_SLOTS slots, and at least this long, is reported as pending."""
 HANDOVER_EPOCHS: Final = 3
 """The usual time that one change of the voters takes."""
+_RELIABLE_UPTIME: Final = 800
+"""In thousandths. A node that becomes a voter by its work needs as much."""
 
 
-def endorse(home: Home, rows: Sequence[MemberRow], *, admit: bool, storage: bool = False) -> list[EndorseResult]:
+class ToleranceChange(NamedTuple):
+    """The number of voters before and after a change, and how many of them may be offline at once."""
+
+    voters_before: int
+    absences_before: int
+    voters_after: int
+    absences_after: int
+
+    def describe(self) -> str:
+        """Return both in one sentence."""
+        return (
+            f"Finality tolerates {format_count(self.absences_before, 'absence')} among "
+            f"{format_count(self.voters_before, 'voter')} before this change, and "
+            f"{format_count(self.absences_after, 'absence')} among {format_count(self.voters_after, 'voter')} after it."
+        )
+
+
+def endorse(
+    home: Home, rows: Sequence[MemberRow], *, admit: bool, storage: bool = False, no_vote: bool = False
+) -> list[EndorseResult]:
     """Endorse the admission or dismissal of nodes. Repeating it only returns their state. Raises CommandError."""
-    if storage:  # a daemon of an earlier release refuses this argument
-        return [ask(home.path, ENDORSE, EndorseArguments(node=row["node"], admit=admit, storage=True)) for row in rows]
-    return [ask(home.path, ENDORSE, EndorseArguments(node=row["node"], admit=admit)) for row in rows]
+    results = []
+    for row in rows:
+        arguments = EndorseArguments(node=row["node"], admit=admit)
+        if storage:  # a daemon of an earlier release refuses these arguments
+            arguments["storage"] = True
+        if no_vote:
+            arguments["no_vote"] = True
+        results.append(ask(home.path, ENDORSE, arguments))
+    return results
 
 
 def wait_for_endorsements(
-    home: Home, rows: Sequence[MemberRow], *, admit: bool, storage: bool = False
+    home: Home, rows: Sequence[MemberRow], *, admit: bool, storage: bool = False, no_vote: bool = False
 ) -> list[EndorseResult]:
     """Repeat the endorsements until all are in blocks. Raise UnavailableError if that takes too long."""
     terms = joined_network(home)
@@ -40,7 +67,7 @@ def wait_for_endorsements(
     deadline = time.monotonic() + max(WAIT_S_MIN, WAIT_SLOTS * slot_s)
     while time.monotonic() < deadline:
         time.sleep(POLL_INTERVAL_S)
-        results = endorse(home, rows, admit=admit, storage=storage)
+        results = endorse(home, rows, admit=admit, storage=storage, no_vote=no_vote)
         if all(result["state"] != "sent" for result in results):
             return results
     raise UnavailableError(
@@ -52,12 +79,30 @@ def wait_for_endorsements(
 def endorsement_warnings(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> tuple[list[str], bool]:
     """Return the warnings about an endorsement, and whether they are grave enough to need a confirmation.
 
-    Raises CheckFailedError if no voter would be left.
+    `admit` is false for an admission without a vote. Raises CheckFailedError if no voter would be left.
     """
     weakening = _weakening(known, rows, admit=admit)
-    absent = [row for row in _undecided(known, rows, admit=admit) if admit and not row["connected"]]
-    warnings = [*map(_describe_absence, absent), *([weakening] if weakening else [])]
+    joining = _undecided(known, rows, admit=admit) if admit else []
+    absent = [row for row in joining if not row["connected"]]
+    warnings = [*map(_describe_absence, absent), *_describe_low_uptimes(joining), *([weakening] if weakening else [])]
     return warnings, weakening is not None or any(row["admitted"] is False for row in absent)
+
+
+def tolerance_change(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> ToleranceChange | None:
+    """Return what a new endorsement does to the voters, if anything. Raise CheckFailedError if no voter is left."""
+    new = {row["node"] for row in _undecided(known, rows, admit=admit)}
+    if not new:
+        return None
+    before = _expected_voters(known)
+    if not admit:  # an admitted node may never vote, so it cannot make up for a voter that goes
+        before &= new | {row["node"] for row in known["members"] if row["role"] == "voter"}
+    after = before | new if admit else before - new
+    if not after and not _expected_voters(known) - new:
+        raise CheckFailedError("a network cannot lose its last voter: admit another node first")
+    if after == before:
+        return None
+    count_before, count_after = max(1, len(before)), max(1, len(after))
+    return ToleranceChange(count_before, tolerance(count_before)[0], count_after, tolerance(count_after)[0])
 
 
 def member_title(row: MemberRow) -> str:
@@ -125,12 +170,25 @@ def _undecided(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> 
     if known["finality"]["rules"] == RULES_1 or not known["finality"]["is_voter"]:
         return []
     return [
-        row for row in rows if row["admitted"] != admit and known["node"] not in row["admit" if admit else "dismiss"]
+        row
+        for row in rows
+        if row["admitted"] != admit
+        and known["node"] not in (row["admit"] if admit else [*row["dismiss"], *row.get("admit_no_vote", ())])
+    ]
+
+
+def _describe_low_uptimes(rows: Sequence[MemberRow]) -> list[str]:
+    return [
+        f"the other members saw {member_title(row)} online only {uptime // 10} % of the time, and finality waits while "
+        "too many voters are offline: to give it space without a vote, run "
+        f"`lucid-node network admit --no-vote {row['node'][:ID_DIGITS]}`"
+        for row in rows
+        if (uptime := row.get("uptime")) is not None and uptime < _RELIABLE_UPTIME
     ]
 
 
 def _describe_absence(row: MemberRow) -> str:
-    dismissed = "was dismissed and " if row["admitted"] is False else ""
+    dismissed = "was dismissed and " if row["admitted"] is False and not row.get("no_vote") else ""
     return (
         f"{member_title(row)} {dismissed}is not connected to this node (last seen: {describe_last_seen(row)}): "
         "if admitted, whoever has its keys becomes a voter as soon as it is online"
@@ -139,25 +197,14 @@ def _describe_absence(row: MemberRow) -> str:
 
 def _weakening(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> str | None:
     """Describe how a request would weaken the network, or return None. Raise CheckFailedError if no voter is left."""
-    new = {row["node"] for row in _undecided(known, rows, admit=admit)}
-    if not new:
+    if (change := tolerance_change(known, rows, admit=admit)) is None:
         return None
-    before = _expected_voters(known)
-    if not admit:  # an admitted node may never vote, so it cannot make up for a voter that goes
-        before &= new | {row["node"] for row in known["members"] if row["role"] == "voter"}
-    after = len(before | new if admit else before - new)
-    if not after and not _expected_voters(known) - new:
-        raise CheckFailedError("a network cannot lose its last voter: admit another node first")
-    after = after or 1
-    outcome = f"with {format_count(after, 'voter')}, {describe_tolerance(after)}"
+    before, after = change.voters_before, change.voters_after
     if admit:
-        return f"{outcome}. Admit two nodes at once to avoid this" if len(before) < after == 2 else None
-    is_weaker = after <= 2 or any(now < was for now, was in zip(tolerance(after), tolerance(len(before)), strict=True))
-    return (
-        f"{format_count(after, 'voter')} would remain: {describe_tolerance(after)}"
-        if before & new and is_weaker
-        else None
-    )
+        outcome = f"with {format_count(after, 'voter')}, {describe_tolerance(after)}"
+        return f"{outcome}. Admit two nodes at once to avoid this" if before < after == 2 else None
+    is_weaker = after <= 2 or any(now < was for now, was in zip(tolerance(after), tolerance(before), strict=True))
+    return f"{format_count(after, 'voter')} would remain: {describe_tolerance(after)}" if is_weaker else None
 
 
 def _expected_voters(known: MemberList) -> set[str]:

@@ -87,6 +87,12 @@ def install_revision(home: Home, revision: FetchedNetwork, name: str) -> Network
             f"{name} is not newer than this node's network file (sequence {held.sequence}{amended}): "
             "nothing was changed"
         )
+    save_network_file(home, merge_revision(home, held, revision, name).text, first=False)
+    return held
+
+
+def merge_revision(home: Home, held: NetworkTerms, revision: FetchedNetwork, name: str) -> FetchedNetwork:
+    """Return this node's file with the newer parts of a revision. Raise CommandError if it must not be installed."""
     combined = FetchedNetwork(*combine([load(home.network)[0], revision.signed]))
     check_keeps_stages(held, combined.terms, name)
     if combined.terms.amendment != held.amendment:
@@ -97,12 +103,11 @@ def install_revision(home: Home, revision: FetchedNetwork, name: str) -> Network
         if combined.terms == held:
             raise UsageError(
                 f"the signers of {name} are not a quorum of the current voters: "
-                f"ask the voters to sign again with `{_repeat_command(terms)}`; nothing was changed"
+                f"ask the voters to sign again with `{_repeat_command(revision.terms)}`; nothing was changed"
             )
     check_adoption(home, held, combined.terms, name)
     check_storage(held, combined.terms, name)
-    save_network_file(home, combined.text, first=False)
-    return held
+    return combined
 
 
 def check_adoption(home: Home, held: NetworkTerms, terms: NetworkTerms, name: str) -> None:

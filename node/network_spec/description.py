@@ -1,15 +1,40 @@
 """A network specification as text for people: its summary, and its file with that summary as comments."""
 
 from dataclasses import fields
+from typing import NamedTuple
 
 from consensus.params import RULES_1
 from node.home.peer_names import ID_DIGITS
-from node.network_spec.network_file import NetworkTerms, PayingTerms, write_file
-from node.network_spec.stage_revisions import describe_stages
+from node.network_spec.network_file import NetworkTerms, PayingTerms, stages_of, write_file
+from node.network_spec.stage_revisions import advise_on_nodes, describe_stages
 from node.network_spec.storage_terms import describe_storage
+from node.network_spec.timeline import era_start
 from node.text.console import format_time
 from node.tron.addresses import format_address
 from pipeline.proofs.manifest import Signed
+
+
+class NetworkChanges(NamedTuple):
+    """The lines in which the summaries of two revisions differ, and what follows from them."""
+
+    before: list[str]
+    after: list[str]
+    notes: list[str]
+
+
+def describe_changes(held: NetworkTerms, terms: NetworkTerms) -> NetworkChanges:
+    """Return what installing a revision changes."""
+    before, after = describe_network(held), describe_network(terms)
+    notes = [
+        f"This node will follow rules {rules} from {format_time(era_start(terms, era))}."
+        for rules, era in terms.adoptions
+        if (rules, era) not in held.adoptions
+    ]
+    return NetworkChanges(
+        [line for line in before if line not in after],
+        [line for line in after if line not in before],
+        [*notes, *advise_on_nodes(terms, max(1, len(stages_of(held))))],
+    )
 
 
 def text_of(signed: Signed, terms: NetworkTerms) -> str:

@@ -263,5 +263,9 @@ async def test_member_is_warned_of_storage_terms_until_it_installs_them(folder: 
     async with homes.daemon(0), homes.daemon(1):
         await homes.until(1, lambda status: status["newer_terms_peer"] in status["peers"])
         assert "upgrade.missed" in await findings(homes.path(1))
-        await typed(homes.path(1), "network", "update", upgraded)
-        await homes.until(1, lambda status: status["newer_terms_peer"] is None)
+        assert "--yes" in (await typed(homes.path(1), "network", "update", expected=USAGE))["error"]
+        installed = await typed(homes.path(1), "network", "update", "--yes")
+        assert "lease      3 years" in "".join(installed["changes"]["after"])
+        assert (homes.path(1) / "network").read_text() == Path(upgraded).read_text()
+        await homes.until(1, lambda status: status["newer_terms_peer"] is None and status["peers"])
+        assert (await typed(homes.path(1), "network", "update"))["changes"] is None

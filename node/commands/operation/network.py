@@ -22,6 +22,7 @@ from node.commands.traffic_text import show_expected_traffic
 from node.exits import DONE, NO, CommandError, UsageError
 from node.files.output_files import output
 from node.health.check_system import check_offer, default_offer_gb
+from node.health.status import pending_settings_notice
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.joining.enrolment import (
@@ -33,6 +34,7 @@ from node.joining.enrolment import (
     remember_invitation,
 )
 from node.joining.revisions import install_revision, next_revision, write_revision
+from node.joining.updating import find_update, install_update
 from node.network_spec import parameters
 from node.network_spec.credit_limit import CREDIT_LIMIT, explain_offer
 from node.network_spec.description import describe_network
@@ -175,6 +177,8 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
                 console.say(line)
             home.write_settings({"replicas_gb": offer})
             warn_of_offer(home, console)
+            if notice := pending_settings_notice(home):
+                console.warn(notice)
         remember_invitation(home, network)
         console.say(f"{home.path} is a member of {terms.genesis.name} already, and has learned the members' addresses.")
         if newer(terms, held):
@@ -234,6 +238,7 @@ def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:
     else:
         console.say("This node is not a voter yet. Start it with `lucid-node run`, then ask the voters to run:")
     console.say(f"  lucid-node network admit {'NODE' if node is None else node.hex()[:ID_DIGITS]}")
+    console.say("If this computer is often off, they should add --no-vote, which gives it space but no vote.")
     if node is None:
         console.say("NODE is the node ID, which `lucid-node keys show` prints as the identity.")
 
@@ -258,8 +263,37 @@ def choose_quota(chosen: int | None, home: Home, console: Console, besides: str 
 def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install a newer revision of the joined network's file."""
     home.check()
+    if args.file is None:
+        return _update_from_members(home, console, yes=args.yes)
     revision = open_source(args.file, home, console)
-    held = install_revision(home, revision, args.file)
+    installed = _follow_update(install_revision(home, revision, args.file), home, console, {})
+    if newer(revision.terms, installed):
+        console.warn(f"the amendment in {args.file} was left out: its signers are not a quorum of the current voters")
+        return NO
+    return DONE
+
+
+def _update_from_members(home: Home, console: Console, *, yes: bool) -> int:
+    console.say("Asking the connected members for their network files.")
+    if (pending := find_update(home)) is None:
+        console.say("The members that answered have no newer network file.")
+        _show(FetchedNetwork(*load(home.network)), console, {"changes": None})
+        return DONE
+    changes = pending.changes
+    for heading, lines in (("Now:", changes.before), ("With the newer file:", changes.after)):
+        console.say(heading)
+        for line in lines:
+            console.say(f"  {line}")
+    for line in changes.notes:
+        console.say(line)
+    if not console.confirm("Install the newer network file?", "nothing was changed", yes=yes):
+        return NO
+    _follow_update(install_update(home, pending.fingerprint).held, home, console, {"changes": changes._asdict()})
+    return DONE
+
+
+def _follow_update(held: NetworkTerms, home: Home, console: Console, more: dict[str, object]) -> NetworkTerms:
+    """Report the file that has replaced `held`, restart a running node with it, and return its terms."""
     installed = FetchedNetwork(*load(home.network))
     terms = installed.terms
     if terms == held:
@@ -270,11 +304,8 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
         upgrade.announce_adoption(held, terms, console)
         announce_stages(terms, len(stages_of(held)), console)
     follow_revision(home, console)
-    _show(installed, console, {})
-    if newer(revision.terms, terms):
-        console.warn(f"the amendment in {args.file} was left out: its signers are not a quorum of the current voters")
-        return NO
-    return DONE
+    _show(installed, console, more)
+    return terms
 
 
 def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) -> None:
@@ -449,5 +480,11 @@ def _define_revise(parser: CommandParser) -> None:
 
 
 def _define_update(parser: CommandParser) -> None:
-    parser.describe(logged(update), examples=["lucid-node network update club-2.network"])
-    parser.add_argument("file", metavar="LINK|FILE", help=SOURCE_HELP)
+    parser.describe(
+        logged(update),
+        "Without a link or a file, the running node takes the newest file that the connected members have. The command "
+        "verifies it, shows what changes, and asks before it installs it.",
+        examples=["lucid-node network update", "lucid-node network update club-2.network"],
+    )
+    parser.add_argument("file", metavar="LINK|FILE", nargs="?", help=f"{SOURCE_HELP} (default: the members' file)")
+    add_yes(parser)

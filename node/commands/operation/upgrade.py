@@ -41,10 +41,11 @@ def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
     else:
         console.say(f"Wrote {out}. Every member must update Lucid and run this{deadline}:")
         console.say(f"  lucid-node network update {shell_word(out)}")
+        console.say("A member that is connected to an updated node can leave out the file.")
         announce_adoption(plan.held, terms, console)
         follow_revision(home, console)
         if deadline:
-            console.say(f"Keep this node running until `lucid-node status` shows rules {terms.newest_rules}.")
+            console.say(f"Keep this node running until `lucid-node status --verbose` shows rules {terms.newest_rules}.")
     console.result(
         {
             "out": str(out),

@@ -16,6 +16,7 @@ from node.health.voter_changes import (
     describe_last_seen,
     endorse,
     endorsement_warnings,
+    tolerance_change,
     wait_for_endorsements,
 )
 from node.home.data_directory import Home
@@ -25,9 +26,14 @@ from node.text.console import Console, format_count
 from node.text.value_parsers import line
 
 _DISMISSAL: Final = (
-    "A dismissed node loses only its vote: it can still record, invite, and store other members' recordings. "
+    "A dismissed node loses its vote, and its own share of space unless it stores for others. "
+    "It can still record, invite, and store other members' recordings. "
     "It counts as a storage node until the voters run `lucid-node network exclude ID`, its operator runs "
     "`lucid-node leave`, or it has been offline for a week."
+)
+_NO_VOTE: Final = (
+    "A node that is admitted without a vote gets the same share of space as a voter, and finality never waits for it. "
+    "`lucid-node network dismiss ID` revokes that. Members that run release 0.5.0 or earlier treat it as dismissed."
 )
 _EXCLUSION: Final = (
     "An excluded node gets no new replicas, and is asked to delete each one that it has once other members store it. "
@@ -71,7 +77,7 @@ def _notes(known: MemberList) -> Iterator[str]:
     others = [row for row in known["members"] if row["node"] != known["node"]]
     if not all(row.get("name") for row in others):
         yield "`lucid-node name ID NAME` gives a member a name, which other members do not see."
-    if any(row["admitted"] is False and not row.get("excluded") for row in known["members"]):
+    if any(row["admitted"] is False and not (row.get("excluded") or row.get("no_vote")) for row in known["members"]):
         yield _DISMISSAL
     is_isolated = bool(others) and not any(row["connected"] for row in others)
     if "own_problem" not in known["finality"]:
@@ -89,7 +95,9 @@ def _describe_role(row: MemberRow, quorum: int) -> str:
         "waiting": f"waiting, {len(row['admit'])} of {quorum} endorsements",
     }.get(row["role"], row["role"])
     if row["admitted"] is False:
-        role += ", dismissed"
+        role += ", admitted without a vote" if row.get("no_vote") else ", dismissed"
+    if agreed := row.get("admit_no_vote"):
+        role += f", {len(agreed)} of {quorum} endorsements to admit without a vote"
     if row["dismiss"]:
         role += f", {len(row['dismiss'])} of {quorum} endorsements to dismiss"
     if row.get("excluded"):
@@ -100,8 +108,8 @@ def _describe_role(row: MemberRow, quorum: int) -> str:
 
 
 def admit(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Endorse the admission of nodes as voters."""
-    return _endorse(args, home, console, admit=True)
+    """Endorse the admission of nodes as voters, or without a vote."""
+    return _endorse(args, home, console, admit=True, no_vote=args.no_vote)
 
 
 def dismiss(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -129,17 +137,26 @@ def exclude(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: bool) -> int:
+def _endorse(args: argparse.Namespace, home: Home, console: Console, *, admit: bool, no_vote: bool = False) -> int:
     members, rows = _choose(args, home)
-    if not _confirm(args, console, members, rows, admit=admit):
+    as_voters = admit and not no_vote
+    if change := tolerance_change(members, rows, admit=as_voters):
+        console.say(change.describe())
+    if not _confirm(args, console, members, rows, admit=as_voters):
         return NO
-    results = _send(args, home, console, rows, admit=admit)
+    results = _send(args, home, console, rows, admit=admit, no_vote=no_vote)
+    if no_vote:
+        verb, done, note = "admit --no-vote", "admitted without a vote", _NO_VOTE
+    elif admit:
+        verb, done, note = "admit", "admitted", describe_admission(home, members, rows) or ""
+    else:
+        verb, done, note = "dismiss", "dismissed", _DISMISSAL
     for row, result in zip(rows, results, strict=True):
-        console.say(_describe_result(row, result, *(("admit", "admitted") if admit else ("dismiss", "dismissed"))))
-    if note := describe_admission(home, members, rows) if admit else _DISMISSAL:
+        console.say(_describe_result(row, result, verb, done))
+    if note:
         console.say(note)
     _warn_of_wait(console, members)
-    console.result({"endorsements": results})
+    console.result({"endorsements": results, "tolerance": None if change is None else change._asdict()})
     return DONE
 
 
@@ -161,13 +178,20 @@ def _confirm(
 
 
 def _send(
-    args: argparse.Namespace, home: Home, console: Console, rows: list[MemberRow], *, admit: bool, storage: bool = False
+    args: argparse.Namespace,
+    home: Home,
+    console: Console,
+    rows: list[MemberRow],
+    *,
+    admit: bool,
+    storage: bool = False,
+    no_vote: bool = False,
 ) -> list[EndorseResult]:
-    results = endorse(home, rows, admit=admit, storage=storage)
+    results = endorse(home, rows, admit=admit, storage=storage, no_vote=no_vote)
     if args.no_wait or all(result["state"] != "sent" for result in results):
         return results
     console.say("Waiting for a block to include the endorsement. Ctrl-C only stops the wait.")
-    return wait_for_endorsements(home, rows, admit=admit, storage=storage)
+    return wait_for_endorsements(home, rows, admit=admit, storage=storage, no_vote=no_vote)
 
 
 def _warn_of_wait(console: Console, known: MemberList) -> None:
@@ -185,6 +209,8 @@ def _describe_result(row: MemberRow, result: EndorseResult, verb: str, done: str
         return f"{node}: your endorsement was sent; `lucid-node network members` shows when it is in a block."
     if not result["needed"]:
         change = {"admit": "starts voting, once it is online,", "dismiss": "stops voting"}.get(verb)
+        if verb != "admit" and row["role"] != "voter":
+            change = None
         later = f", and {change} a few epochs later" if change else ""
         return f"{node} has enough endorsements. It is {done} in the next epoch{later}."
     command = f"lucid-node network {verb} {row['node'][:ID_DIGITS]}"
@@ -209,7 +235,7 @@ def resume_voting(args: argparse.Namespace, home: Home, console: Console) -> int
         "warning: this node has forgotten its votes, and too few other voters have confirmed its chain. If it helped "
         "to finalise blocks that it does not have now, voting can finalise a second history and get this node expelled "
         "for ever. Continue only if every member that may ever return shows the same final checkpoint in "
-        "`lucid-node status`"
+        "`lucid-node status --verbose`"
     )
     if not console.confirm("Vote anyway?", "the node still waits", yes=args.yes):
         return NO
@@ -237,8 +263,8 @@ def _abandon_lost_blocks(home: Home, console: Console, *, yes: bool) -> int:
 def add_commands(parser: CommandParser) -> None:
     """Add the commands about voters to `lucid-node network`."""
     parser.add_command("members", "list the network's nodes and voters", _define_members)
-    parser.add_command("admit", "endorse nodes as voters", _define_admit)
-    parser.add_command("dismiss", "endorse the removal of a voter", _define_dismiss)
+    parser.add_command("admit", "endorse nodes as voters, or as members without a vote", _define_admit)
+    parser.add_command("dismiss", "endorse the end of a node's admission", _define_dismiss)
     parser.add_command("exclude", "endorse the exclusion of a member from storage and voting", _define_exclude)
     parser.add_command("resume-voting", "vote after a restore without waiting for the other voters", _define_resume)
 
@@ -255,10 +281,19 @@ def _define_admit(parser: CommandParser) -> None:
     parser.describe(
         logged(admit),
         "A node is admitted once two thirds of the voters have run this command for it. "
-        "Ask its operator for its ID, which `lucid-node status` shows: anyone can appear in the list of members.",
-        examples=["lucid-node network admit 3f9a61c2e07b 8d04b7e1a95c"],
+        "Ask its operator for its ID, which `lucid-node status` shows: anyone can appear in the list of members. "
+        "Voters should always be online, so admit laptops with --no-vote.",
+        _NO_VOTE,
+        examples=[
+            "lucid-node network admit 3f9a61c2e07b 8d04b7e1a95c",
+            "lucid-node network admit --no-vote 51c7e0d94b26",
+        ],
     )
     _add_endorsement_arguments(parser, "+")
+    parser.add_argument(
+        "--no-vote", action="store_true", help="give a share of space but no vote; a voter loses its vote"
+    )
+    parser.keep_abbreviations("--no-wait")
 
 
 def _define_dismiss(parser: CommandParser) -> None:

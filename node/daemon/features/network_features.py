@@ -1,6 +1,7 @@
 """The wiring of the features that connect the node: its peer, contacts, directory entry and desktop tunnels."""
 
 import secrets
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -8,6 +9,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
+from node.control.server import Request
 from node.daemon.context import DaemonContext
 from node.daemon.onion_api import OnionRotator
 from node.daemon.storage_policy import storage_policy
@@ -21,10 +23,13 @@ from node.net.contacts import MemberContact, read_contacts, with_directory, with
 from node.net.host import load as load_rows
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.adoption import StoredChain
-from node.network_spec.calls import VoteHandover
+from node.network_spec.calls import NEWER_NETWORK, NewerNetworkArguments, NewerNetworkResult, VoteHandover
 from node.network_spec.membership import load
-from node.network_spec.network_file import combine, newer, open_terms, with_amendment
+from node.network_spec.network_file import combine, newer, open_terms, with_amendment, write_file
+from node.network_spec.stage_revisions import check_keeps_stages
 from node.overlay.replica_protocol.host_messages import StoragePolicy
+from node.runtime.calendar_waits import wait_period
+from node.runtime.nursery import bare_nursery
 from node.sessions.replicas.leave_api import LeaveApi
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.tunnels.rendezvous import Rendezvous
@@ -36,10 +41,12 @@ from node.transport.setup import onion_since
 from node.upkeep.supervisor import SupervisedTasks
 from node.volunteering.api import OwnersApi
 from node.web.process import WebProcess
+from pipeline.proofs.manifest import Signed
 
 CONTACTS_INTERVAL_MS: Final = 5_000
 FILE_CHECK_DELAY_S: Final = 120
 FILE_CHECK_INTERVAL_S: Final = 6 * 3600
+_PEERS_ASKED: Final = 8
 _COMPARISON_ERRORS: Final = (trio.TooSlowError, PeerUnreachableError, PeerRejectedError, MalformedError, CommandError)
 
 
@@ -146,10 +153,13 @@ class WebFeature:
 
 
 class RevisionFeature:
-    """Notices that a peer has newer storage terms, which the chain does not show. The operator installs them."""
+    """Fetches newer network files from peers, and warns of new storage terms. The operator installs them."""
 
     def __init__(self, context: DaemonContext) -> None:
         self._context = context
+        self._newest: Signed | None = None
+        self._asking = trio.Lock()  # a peer serves one request at a time
+        context.control.register(NEWER_NETWORK, self._report)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start comparing network files."""
@@ -159,28 +169,53 @@ class RevisionFeature:
         while True:
             await trio.sleep(FILE_CHECK_DELAY_S)
             if peers := [*self._context.peer.connected]:
-                peer = secrets.choice(peers)
-                try:
-                    with trio.fail_after(EXCHANGE_S):
-                        await self._compare(peer)
-                except _COMPARISON_ERRORS as error:
-                    self._context.log.info("revision.unchecked", peer=peer, reason=str(error) or "no answer")
-                await trio.sleep(FILE_CHECK_INTERVAL_S)
+                await self._ask([secrets.choice(peers)])
+                await wait_period(FILE_CHECK_INTERVAL_S)
 
-    async def _compare(self, peer: NodeId) -> None:
+    async def _report(self, request: Request[NewerNetworkArguments]) -> NewerNetworkResult:
+        answers = 0
+        if request.args["ask_peers"]:
+            peers = [*self._context.peer.connected]
+            answers = await self._ask(secrets.SystemRandom().sample(peers, min(len(peers), _PEERS_ASKED)))
+        return {"file": None if self._newest is None else write_file(self._newest, ()), "answers": answers}
+
+    async def _ask(self, peers: Sequence[NodeId]) -> int:
+        """Compare our file with those of the peers, and return how many sent a valid one."""
+        context = self._context
+        merging, answered = trio.Lock(), list[NodeId]()
+
+        async def fetch(peer: NodeId) -> None:
+            try:
+                with trio.fail_after(EXCHANGE_S):
+                    file = await request_peer_file(context.swarm, peer, context.network)
+                async with merging:
+                    await self._compare(peer, file)
+                answered.append(peer)
+            except _COMPARISON_ERRORS as error:
+                context.log.info("revision.unchecked", peer=peer, reason=str(error) or "no answer")
+
+        async with self._asking, bare_nursery() as nursery:
+            for peer in peers:
+                nursery.start_soon(fetch, peer)
+        return len(answered)
+
+    async def _compare(self, peer: NodeId, file: Signed) -> None:
+        """Keep the parts of a peer's file that are newer than any known so far, if they could be installed."""
         context, store = self._context, self._context.opened.store
-        file = await request_peer_file(context.swarm, peer, context.network)
         ours, held = await trio.to_thread.run_sync(load, context.opened.home.network)
-        if file == ours or not newer(await trio.to_thread.run_sync(open_terms, file), held):
+        best, known = combine([ours, self._newest or ours])
+        if file == best or not newer(await trio.to_thread.run_sync(open_terms, file), known):
             return
-        signed, terms = combine([ours, file])
-        if terms.amendment != held.amendment:
+        signed, terms = combine([best, file])
+        if terms.amendment != known.amendment:
             chain = StoredChain(await load_rows(store, ("branches",)), store.peek)
-            if not chain.has_current_quorum(held, terms):
-                _, terms = with_amendment(signed, held)
-        if terms.storage_terms != held.storage_terms:
-            check_storage(held, terms, "the peer's file")
-            context.newer_terms_peer = peer
+            if not await trio.to_thread.run_sync(chain.has_current_quorum, held, terms):
+                signed, terms = with_amendment(signed, known)
+        check_keeps_stages(held, terms, "the peer's file")
+        check_storage(held, terms, "the peer's file")
+        if terms != known:
+            self._newest = signed
+            context.newer_terms_peer = peer if terms.storage_terms != held.storage_terms else None
 
 
 class ContactsFeature:

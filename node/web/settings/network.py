@@ -15,26 +15,26 @@ from node.health.calls import STATUS
 from node.health.check_system import default_offer_gb
 from node.health.finality import describe_finality
 from node.health.isolation import reaches_no_member
-from node.health.voter_changes import endorsement_warnings
+from node.health.voter_changes import endorse, endorsement_warnings, tolerance_change
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.joining.enrolment import FetchedNetwork
 from node.joining.inviting import create_invitation
 from node.joining.link import pasted_network
+from node.joining.updating import find_update, install_update
 from node.moving.move import MoveRequest, move_node, plan_move
 from node.network_spec.calls import (
     CREATE_NETWORK,
-    ENDORSE,
     MEMBERS,
+    RELOAD_NETWORK,
     CreateNetworkArguments,
-    EndorseArguments,
     MemberList,
     MemberRow,
 )
 from node.network_spec.membership import former_network_file, former_networks, joined_network, terms_in
 from node.network_spec.storage_terms import storage_fields
 from node.text.value_parsers import decode_message, line
-from node.web.auth import OPERATOR, Authenticated, Form, check_totp
+from node.web.auth import OPERATOR, Authenticated, Form, check_totp, requires_totp
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on, status_of_error
 from node.web.forms.refusals import about_field, refusals_of
@@ -87,8 +87,8 @@ def _member_values(home: Home, start: int) -> dict[str, object] | None:
 
 def _chosen(members: MemberList, nodes: list[str], action: str) -> list[MemberRow]:
     """Return the members that a form names. Raises UsageError."""
-    if action not in {"admit", "dismiss"}:
-        raise UsageError("the field `do` must be admit or dismiss")
+    if action not in {"admit", "admit-no-vote", "dismiss"}:
+        raise UsageError("the field `do` must be admit, admit-no-vote or dismiss")
     rows = [row for row in members["members"] if row["node"] in nodes]
     if not rows or len(rows) != len(set(nodes)):
         raise UsageError("no known member was chosen: go back and tick the members in the list")
@@ -187,29 +187,46 @@ async def download_network_file(
     return Response(file.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)
 
 
+@router.get("/update", dependencies=[NOT_LOGGED])
+async def review_update(request: Request, ask: DaemonClientDep) -> Response:
+    """Show what the members' newer network file changes, if they have one."""
+    return page(request, "settings_update.html", update=await ask.run_in_thread(find_update))
+
+
+@router.post("/update", dependencies=[requires_totp, logs("network update"), forms_on("/settings/network/update")])
+async def update_from_form(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Install the network file that the page showed. It needs a TOTP code, because a file can change the payouts."""
+    update = await ask.run_in_thread(install_update, sent["fingerprint"])
+    add_log_details(request, sequence=update.revision.terms.sequence)
+    await ask(RELOAD_NETWORK)
+    return restart_page(request, "/network", is_revised=True)
+
+
 @router.get("/voters", dependencies=[NOT_LOGGED])
 async def review_endorsement(request: Request, ask: DaemonClientDep, do: str = "") -> Response:
     """Show what admitting or dismissing the chosen members would mean."""
     members = await ask(MEMBERS)
     rows = _chosen(members, request.query_params.getlist("node"), do)
     warnings, _ = endorsement_warnings(members, rows, admit=do == "admit")
+    change = tolerance_change(members, rows, admit=do == "admit")
     quorum = members["finality"]["quorum"]
-    return page(request, "settings_voters.html", rows=rows, do=do, warnings=warnings, quorum=quorum)
+    return page(request, "settings_voters.html", rows=rows, do=do, warnings=warnings, change=change, quorum=quorum)
 
 
 def _review_of(_request: Request, sent: Mapping[str, str]) -> str:
     return f"/settings/network/voters?{urlencode({'do': sent['do'], 'node': sent['nodes'].split()}, doseq=True)}"
 
 
-@router.post("/voters", dependencies=[logs("endorse voters", "admit", "dismiss"), forms_on(_review_of)])
+@router.post(
+    "/voters", dependencies=[logs("endorse voters", "admit", "admit-no-vote", "dismiss"), forms_on(_review_of)]
+)
 async def endorse_voters(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Endorse the admission or dismissal of voters."""
     members = await ask(MEMBERS)
     rows = _chosen(members, sent["nodes"].split(), sent["do"])
     add_log_details(request, nodes=" ".join(row["node"][:ID_DIGITS] for row in rows))
-    admit = sent["do"] == "admit"
-    endorsement_warnings(members, rows, admit=admit)  # refuses to dismiss the last voter
+    endorsement_warnings(members, rows, admit=sent["do"] == "admit")  # refuses to dismiss the last voter
     await check_totp(request, who, sent)
-    for row in rows:
-        await ask(ENDORSE, EndorseArguments(node=row["node"], admit=admit))
+    admit, no_vote = sent["do"] != "dismiss", sent["do"] == "admit-no-vote"
+    await ask.run_in_thread(lambda home: endorse(home, rows, admit=admit, no_vote=no_vote))
     return see_other("/settings/network?saved=endorsement")

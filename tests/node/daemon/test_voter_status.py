@@ -214,6 +214,28 @@ def test_admitting_an_offline_node_warns_and_asks_if_it_was_dismissed(daemon: Fa
     assert "warning" not in daemon.run("admit", "6" * 8)
 
 
+def test_changes_of_the_voters_state_the_tolerated_absences(daemon: FakeDaemon) -> None:
+    daemon.voters = 5
+    assert "1 absence among 5 voters before this change, and 2 absences among 6 voters after" in daemon.run(
+        "admit", "8" * 8, as_json=False
+    )
+    daemon.voters = 3
+    for words in (("dismiss",), ("admit", "--no-vote")):
+        with pytest.raises(UsageError, match="--yes"):
+            daemon.run(*words, "1" * 8)
+        assert "and 0 absences among 2 voters" in daemon.run(*words, "1" * 8, "--yes", as_json=False)
+    assert '"tolerance": null' in daemon.run("admit", "--no-vote", "8" * 8)
+    assert daemon.requests[-1] == {"node": "8" * 64, "admit": True, "no_vote": True}
+
+
+@pytest.mark.parametrize(("uptime", "warns"), [(None, False), (0, True), (799, True), (800, False)])
+def test_member_that_is_often_offline_gets_a_warning_but_no_question(daemon: FakeDaemon, uptime, warns) -> None:
+    daemon.voters = 3
+    daemon.changes = {8: {"uptime": uptime}}
+    assert ("admit --no-vote 888888888888`" in daemon.run("admit", "8" * 8)) is warns
+    assert "warning" not in daemon.run("admit", "--no-vote", "8" * 8)
+
+
 def test_members_explains_what_a_dismissed_node_still_does(daemon: FakeDaemon) -> None:
     assert "dismissed" not in daemon.run("members", as_json=False)
     daemon.changes = {7: {"connected": False, "admitted": False}}
