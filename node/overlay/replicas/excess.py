@@ -1,7 +1,8 @@
 """The replicas that a storage node holds beyond its offer or its limits for owners, and why they are still there."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from enum import StrEnum
+from typing import NamedTuple
 
 from consensus.ids import NodeId
 
@@ -14,6 +15,14 @@ class HandoverState(StrEnum):
     NO_SUCCESSOR = "no_successor"
     NOT_ACCEPTED = "not_accepted"
     REBUILT = "rebuilt"
+
+
+class HandoverConditions(NamedTuple):
+    """The circumstances of a handover, which its numbers do not show."""
+
+    states: Collection[HandoverState] = ()
+    silent_holders: Sequence[NodeId] = ()
+    is_connected: bool = True
 
 
 class Excess:

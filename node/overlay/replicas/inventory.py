@@ -1,6 +1,6 @@
 """Read-only queries about replication for the host: the holders of each chunk, and the replicas stored here."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from itertools import islice, zip_longest
 from typing import NamedTuple
@@ -17,6 +17,8 @@ from node.overlay.replicas.allowances import SharedAllowance
 from node.overlay.replicas.custody import TABLE, Custody, encode_deposit_file, live_holders
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, Totals, is_owned, read_held
 from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.eviction import Evictor
+from node.overlay.replicas.excess import HandoverConditions
 from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
@@ -60,6 +62,8 @@ class Inventory:
     _taking: OfferHandler
     _register: PlacementRegistry
     _receipt_of: Callable[[Custody], SignedReceipt | None]
+    _evictor: Evictor
+    _connected: Collection[NodeId]
 
     def deposit(self, chunk: Digest) -> Deposit | None:
         """Return the owner's storage request (deposit) for a chunk, or None if this node neither owns nor holds it."""
@@ -147,7 +151,21 @@ class Inventory:
 
     def refusals(self) -> dict[NodeId, OfferAnswer]:
         """Return the storage nodes that deny space to our own chunks, each with its reason."""
-        return {node: answer for node, answer in self._placing.refusals.items() if node in self._register.entities}
+        return self._placing.refusals.of_own_chunks()
+
+    def stalled_repairs(self) -> list[tuple[NodeId, NodeId]]:
+        """Return each owner whose repairs have stopped for lack of allowance, with the node that refuses them."""
+        custodies, taking = self._custodies, self._taking
+        refused = taking.allowances.refused_repairs(custodies.now, taking.most, custodies.owner_bytes)
+        return [*((owner, self._me) for owner in refused), *self._placing.refusals.of_repairs()]
+
+    def is_leaving(self, node: NodeId) -> bool:
+        """Return whether a node has announced that it is leaving the network."""
+        return node in self._register.policy.leaving
+
+    def storage_nodes(self) -> set[NodeId]:
+        """Return the nodes that offer storage, whether or not they are online."""
+        return set(self._register.entities)
 
     def count_scarce(self) -> tuple[int, int]:
         """Return how many replicas held here are the only copy, and how many others are under-replicated."""
@@ -167,6 +185,20 @@ class Inventory:
             for custody in short
         )
         return self.totals.held if held and count == len(held) else count
+
+    def handover_conditions(self) -> HandoverConditions:
+        """Return why the replicas that this node wants to hand over are still here."""
+        return HandoverConditions(self._evictor.progress()[1], self._silent_holders(), bool(self._connected))
+
+    def _silent_holders(self) -> list[NodeId]:
+        """Return the other holders that miss their challenges, and whose proofs a handover of our replicas needs."""
+        silent = set[NodeId]()
+        for custody in self._custodies.watched.values():
+            answering = sum(holding.live and not holding.misses for holding in custody.holders.values())
+            is_short = answering < self._register.handover_copies(custody.deposit.owner, self._me)
+            if custody.mine >= 0 and is_short and not has_lasting_copies(self._register, custody):
+                silent |= {node for node, holding in custody.holders.items() if holding.live and holding.misses}
+        return sorted(silent)
 
     def has_successors(self) -> bool:
         """Return whether any node that stays may store some of the replicas held here."""

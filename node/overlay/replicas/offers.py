@@ -168,6 +168,8 @@ class OfferHandler:
         self._transfers: dict[Digest, Transfer] = {}
         self._refs: dict[int, Digest] = {}
         self._ref = 0
+        self._requests: dict[Digest, SpaceRequest] = {}
+        """What each transfer has drawn from a shared allowance. A failure returns it, so retries cost nothing."""
 
     @property
     def _bytes(self) -> int:
@@ -231,6 +233,8 @@ class OfferHandler:
         request = SpaceRequest(deposit.owner, deposit.size, peer, nodes, is_old=deposit.opened < first)
         no_space, lapsed = self._find_space(request)
         answer = self._answer(peer, deposit, frame.j, holders, slot, no_space)
+        if answer is OfferAnswer.NOT_CONTRIBUTING:
+            self.allowances.note_refusal(request, Millis(now + self._limits.repair_ms))
         if answer in SPACE_REFUSALS and peer not in self._register.policy.told_reasons:
             answer = OfferAnswer.FULL
         actions: list[Action] = [Send(peer, Channel.REPLICAS, reply(answer), exchange)]
@@ -243,6 +247,7 @@ class OfferHandler:
             row = incoming_row(frame.deposit, frame.signature, frame.j, peer)
             actions[:0] = self._custodies.rows.put(TABLE, ("in", deposit.chunk), row)
             actions[:0] = self._reclaimer.remove(lapsed) + self.allowances.draw(request, self._promised())
+            self._requests[deposit.chunk] = request
             actions.append(self._start(now, deposit, frame, peer, holders))
         return actions
 
@@ -352,23 +357,25 @@ class OfferHandler:
 
     def on_fetched(self, order: Fetched) -> tuple[list[Action], Transfer | None]:
         """Finish a transfer. Return the actions, and the transfer if its data matches the owner's commitment."""
-        chunk = self._refs.pop(order.ref, None)
+        chunk = self._refs.get(order.ref)
         if chunk is None:
             return [] if order.root is None else [Noted(Discard(Digest(b""), order.root))], None
-        transfer = self._transfers.pop(chunk)
-        actions: list[Action] = [*self._custodies.rows.put(TABLE, ("in", chunk), None)]
+        transfer = self._transfers[chunk]
         if (order.root, order.size) == (transfer.deposit.roots[transfer.j], transfer.deposit.size):
             self.corrupt_senders.on_intact(transfer.leader)
-            return actions, transfer
-        actions += self._notify_failure(transfer)
+            return self._end(transfer), transfer
+        actions = self.drop(chunk)
         if order.root is not None:
             self.corrupt_senders.on_corrupt(transfer.leader, chunk)
             actions.append(Noted(Discard(chunk, order.root)))
             actions.append(Noted(Rejected(transfer.leader, "a replica that does not match its owner's commitment")))
         return actions, None
 
-    def _notify_failure(self, transfer: Transfer) -> list[Action]:
-        return [Send(transfer.leader, Channel.REPLICAS, encode_transfer_failed(transfer.deposit.chunk, transfer.j))]
+    def _end(self, transfer: Transfer) -> list[Action]:
+        chunk = transfer.deposit.chunk
+        del self._transfers[chunk], self._refs[transfer.ref]
+        self._requests.pop(chunk, None)
+        return [*self._custodies.rows.put(TABLE, ("in", chunk), None)]
 
     def on_deadline(self, now: Millis) -> list[Action]:
         """Abandon timed-out transfers. Any data that the host fetches afterwards is discarded."""
@@ -379,8 +386,10 @@ class OfferHandler:
 
     def drop(self, chunk: Digest) -> list[Action]:
         """Abandon the transfer of a chunk, if there is one."""
-        transfer = self._transfers.pop(chunk, None)
+        transfer = self._transfers.get(chunk)
         if transfer is None:
             return []
-        del self._refs[transfer.ref]
-        return [*self._custodies.rows.put(TABLE, ("in", chunk), None), *self._notify_failure(transfer)]
+        request = self._requests.get(chunk)
+        refund = self.allowances.draw(request._replace(size=-request.size), self._promised()) if request else []
+        failure = Send(transfer.leader, Channel.REPLICAS, encode_transfer_failed(chunk, transfer.j))
+        return [*refund, *self._end(transfer), failure]

@@ -3,7 +3,8 @@
     (waiting) → asking the owner → queued → offered → copying → receipt, or the next candidate
 
 The owner is asked first only if another holder is repairing. A job is queued while its candidate is already fetching
-the maximum number of our replicas.
+the maximum number of our replicas. A job that finds no holder because something failed is repeated with backoff
+(retries.py). Only one chunk at a time tries a silent candidate again, and the others follow once it is back.
 
 The owner encodes the missing replica. If the owner is offline, a holder copies its own replica unchanged to the next
 node in that replica's order. That restores the number of copies, though not all three encodings until the owner
@@ -17,7 +18,6 @@ from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Final, TypeAlias
 
-from consensus.backoff import doubled
 from consensus.encoding import encode
 from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import Deposit
@@ -31,11 +31,12 @@ from node.overlay.replicas.custody import TABLE, Custody
 from node.overlay.replicas.custody_index import read_fields
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import valid_receipts
+from node.overlay.replicas.refusals import Refusals
 from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.retries import NEVER, RetrySchedule
 from node.overlay.rows import RowAccess, RowKey
 
 JobKey: TypeAlias = tuple[Digest, int]
-NEVER: Final = Millis(1 << 62)
 RECEIPT_MS: Final = 10_000
 """The timeout for the receipt that follows a candidate's reply that it already holds the chunk."""
 REMINDERS_MAX: Final = 3
@@ -67,6 +68,7 @@ class _Job:
         "reminders",
         "retry",
         "stage",
+        "until",
     )
 
     def __init__(self, old: NodeId | None) -> None:
@@ -75,6 +77,8 @@ class _Job:
         self.candidate: NodeId | None = None
         self.exchange = 0
         self.deadline = NEVER
+        self.until = NEVER
+        """The end of the time for the transfer. `deadline` is earlier while the candidate is disconnected."""
         self.offered = Millis(0)
         self.reminders = 0
         self.ranks: tuple[NodeId, ...] = ()
@@ -149,23 +153,26 @@ class PlacementJobs:
         """When a candidate first claimed to hold each chunk already."""
         self.slot = 0
         """The first slot of the current epoch. Receipts that expired before it are not forwarded."""
-        self._silent: dict[NodeId, None] = {}
-        """Candidates that did not answer their last offer."""
+        self._silent: dict[NodeId, Digest] = {}
+        """Candidates that did not answer their last offer, each with the chunk that tries it again."""
+        self._overdue: dict[JobKey, dict[NodeId, None]] = {}
+        """Candidates that were passed over without refusing. They may have fetched the replica all the same."""
         self._unplaced: dict[Digest, None] = {}
         """Watched chunks for which the last job found no holder."""
-        self.refusals: dict[NodeId, OfferAnswer] = {}
-        """The nodes that have denied space to our own chunks and accepted none since."""
+        self.refusals = Refusals(me, custodies, register)
         self.full_members = FullMembers(limits, custodies.rows)
         self._full: dict[tuple[NodeId, NodeId], int] = {}
         """The smallest replica for which each candidate had no space in this epoch, by candidate and owner."""
-        self._retry_at = NEVER
-        self._retry_ms = limits.retry_ms
-        self._has_new_candidate = False
+        self._retries = RetrySchedule[Digest](limits)
+        self._has_overflowed = False
+        """Whether some failed chunks are not in `_retries`. They follow when one of the others succeeds."""
+        self._retry_all_at = NEVER
 
     def new_epoch(self, slot: int) -> None:
         """Start an epoch, in which full candidates are asked again."""
         self.slot = slot
         self._full.clear()
+        self._retries.new_epoch()
 
     def begin(self, now: Millis, chunk: Digest, j: int, old: NodeId | None) -> list[Action]:
         """Start looking for a holder, unless a job for this replica is already running or queued."""
@@ -175,6 +182,11 @@ class PlacementJobs:
             return []
         self._waiting[chunk, j] = old
         return self._pump(now)
+
+    def hand_over(self, now: Millis, custody: Custody) -> list[Action]:
+        """Start looking for a successor for our replica, unless the last search failed and no retry is due."""
+        chunk = custody.deposit.chunk
+        return [] if chunk in self._unplaced else self.begin(now, chunk, custody.mine, None)
 
     def _has_enough_jobs(self, chunk: Digest) -> bool:
         """Return whether our chunk has all its encodings, and the existing jobs will complete its copies."""
@@ -201,7 +213,7 @@ class PlacementJobs:
 
     def deadline(self) -> Millis:
         """Return when the next job runs out of time or the next retry is due; NEVER without either."""
-        return min([self._retry_at, *(job.deadline for job in self._jobs.values())])
+        return min([self._retry_all_at, self._retries.deadline(), *(job.deadline for job in self._jobs.values())])
 
     def chunks(self) -> set[Digest]:
         """Return the chunks that have a running job."""
@@ -209,20 +221,23 @@ class PlacementJobs:
 
     def on_candidate(self, now: Millis) -> None:
         """Schedule a retry because a new storage node has appeared, which running placements may not know."""
-        self._retry_ms = self._limits.retry_ms
-        self._has_new_candidate = True
+        self._retries = RetrySchedule(self._limits)
+        self._has_overflowed = False
         self._full.clear()
         for job in self._jobs.values():
             job.retry = True
         if self._unplaced or (self._custodies.is_partial and self._custodies.totals.short):
-            self._retry_at = Millis(min(self._retry_at, now + self._retry_ms))
+            self._retry_all_at = Millis(min(self._retry_all_at, now + self._limits.retry_ms))
 
-    def take_retry(self, now: Millis) -> bool:
-        """Return whether failed placements are due to be retried. Each retry is reported only once."""
-        if now < self._retry_at:
-            return False
-        self._retry_at, self._retry_ms = NEVER, doubled(self._retry_ms, self._limits.epoch_ms)
-        return True
+    def take_retries(self, now: Millis) -> tuple[list[Digest], bool]:
+        """Return the chunks whose retry is due, and whether those that are not in memory should be tried too."""
+        chunks = self._retries.take_due(now)
+        if is_all := now >= self._retry_all_at:
+            self._retry_all_at = NEVER
+            chunks += self.take_unplaced()
+        for chunk in chunks:
+            self._unplaced.pop(chunk, None)
+        return [*dict.fromkeys(chunks)], is_all
 
     def take_unplaced(self) -> list[Digest]:
         """Return the in-memory chunks for which no storage node was found since the last call."""
@@ -230,19 +245,13 @@ class PlacementJobs:
         self._unplaced = {}
         return unplaced
 
-    def take_new_candidate(self) -> bool:
-        """Return whether a new candidate storage node has appeared since the last call."""
-        appeared = self._has_new_candidate
-        self._has_new_candidate = False
-        return appeared
-
     def _pump(self, now: Millis) -> list[Action]:
         actions: list[Action] = []
         occupied = self._occupied(now)
         for key, job in self._jobs.items():
             if job.stage is _Stage.QUEUED and occupied[job.candidate] < self._limits.incoming_peer_max:
                 occupied[job.candidate] += 1
-                actions.append(self._send_offer(now, key, job))
+                actions += self._send_offer(now, key, job)
         while self._waiting and len(self._jobs) < self._limits.jobs_max:
             key = next(iter(self._waiting))
             old = self._waiting.pop(key)
@@ -300,14 +309,14 @@ class PlacementJobs:
             actions.append(Noted(Unplaced(chunk, j)))
             if chunk in self._custodies.watched:
                 self._unplaced[chunk] = None
-            if job.retry and self._retry_ms < self._limits.epoch_ms:
-                self._retry_at = Millis(min(self._retry_at, now + self._retry_ms))
+            if job.retry:
+                self._has_overflowed |= not self._retries.add(now, chunk)
             if chunk in self._declined and not self.under_way(chunk):
                 del self._declined[chunk]
                 if custody.owned and self._is_unheld(now, custody) and self._untimely(deposit):
                     actions.append(Noted(Untimely(chunk)))
         elif self._occupied(now)[job.candidate] < self._limits.incoming_peer_max:
-            actions.append(self._send_offer(now, key, job))
+            actions += self._send_offer(now, key, job)
         return actions
 
     def _known_full(self, custody: Custody, nodes: Iterable[NodeId]) -> list[NodeId]:
@@ -328,7 +337,7 @@ class PlacementJobs:
     def _queued_for(self, node: NodeId | None) -> list[JobKey]:
         return [key for key, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == node]
 
-    def _send_offer(self, now: Millis, key: JobKey, job: _Job) -> Send:
+    def _send_offer(self, now: Millis, key: JobKey, job: _Job) -> list[Action]:
         custody = self._custodies[key[0]]
         job.stage = _Stage.OFFERED
         job.offered = now
@@ -339,7 +348,9 @@ class PlacementJobs:
             custody.recall_holders()
         listed = tuple(receipts)[-MEMBERS_MAX:]  # ours is the last; any others are introduced after the transfer
         frame = frames.offer(ReplicaOffer(custody.packed, custody.signature, key[1], listed))
-        return self._exchange(now, key, job, frame)
+        offer = self._exchange(now, key, job, frame)
+        # The candidate fetches as soon as it accepts, which can be before its reply has been handled here.
+        return [self._grant(key, job), offer]
 
     def _is_unheld(self, now: Millis, custody: Custody) -> bool:
         """Return whether a chunk has no holder, allowing a node that claims to hold it the usual time to prove it.
@@ -361,10 +372,21 @@ class PlacementJobs:
 
     def _skip_unresponsive(self, now: Millis, key: JobKey) -> list[Action]:
         """Skip an unresponsive candidate, for this job and all jobs queued for it."""
-        silent = self._jobs[key].candidate
+        job = self._jobs[key]
+        silent = job.candidate
         if silent in self._register.entities:
-            self._silent[silent] = None
+            probe = self._silent.get(silent)
+            if probe is None or not (probe in self._retries or self.under_way(probe)):
+                probe = self._silent[silent] = key[0]
+            job.retry |= probe == key[0] and job.stage is not _Stage.ASKING
+        self._note_overdue(key, job)
         return self._next(now, key, *self._queued_for(silent))
+
+    def _note_overdue(self, key: JobKey, job: _Job) -> None:
+        if job.candidate is not None and job.stage is not _Stage.ASKING:
+            self._overdue.setdefault(key, {})[job.candidate] = None
+            if len(self._overdue) > self._limits.waiting_max:
+                del self._overdue[next(iter(self._overdue))]
 
     def _pass_over(self, now: Millis, key: JobKey) -> list[Action]:
         job = self._jobs[key]
@@ -393,8 +415,8 @@ class PlacementJobs:
         del self._exchanges[exchange]
         job = self._jobs[key]
         custody = self._custodies[key[0]]
-        if custody.owned and answer in frames.SPACE_REFUSALS:
-            self.refusals[peer] = answer
+        if answer in frames.SPACE_REFUSALS:
+            self.refusals.note(peer, custody, answer)
         if job.stage is _Stage.ASKING and answer in {OfferAnswer.YES, OfferAnswer.HELD}:
             custody.owner_until = Millis(now + self._limits.transfer_ms)
             return self.drop(now, key)
@@ -408,6 +430,7 @@ class PlacementJobs:
         if job.stage is _Stage.ASKING or answer is not OfferAnswer.YES:
             job.retry |= job.stage is _Stage.OFFERED and answer in TRANSIENT_REFUSALS
             return self._on_full(now, key, peer) if answer in frames.SPACE_REFUSALS else self._next(now, key)
+        self._on_returned(now, peer)
         custody.copying[key[1]] = peer
         return [*self._custodies.save(custody), self._serve(now, key, job)]
 
@@ -415,12 +438,18 @@ class PlacementJobs:
         """Resume a placement whose storage node was fetching the replica when this node stopped."""
         job = self._jobs[key] = _Job(None)
         job.candidate = candidate
-        return [self._serve(now, key, job)]
+        grant = self._serve(now, key, job)
+        self.on_peer_lost(now, candidate)
+        return [grant]
 
     def _serve(self, now: Millis, key: JobKey, job: _Job) -> Noted:
-        assert job.candidate is not None
         self._exchanges.pop(job.exchange, None)
-        job.stage, job.deadline = _Stage.COPYING, Millis(now + self._limits.transfer_ms)
+        job.stage = _Stage.COPYING
+        job.deadline = job.until = Millis(now + self._limits.transfer_ms)
+        return self._grant(key, job)
+
+    def _grant(self, key: JobKey, job: _Job) -> Noted:
+        assert job.candidate is not None
         deposit = self._custodies[key[0]].deposit
         root = deposit.roots[key[1]]
         return Noted(Serve(job.candidate, deposit.chunk, key[1], root, deposit.size, job.deadline))
@@ -433,21 +462,32 @@ class PlacementJobs:
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Action]:
         """Repeat the offers that a reconnected peer was fetching. Its receipt, or its disk, may have been lost."""
-        if peer in self._silent:
-            del self._silent[peer]
-            self.on_candidate(now)
+        self._on_returned(now, peer)
         actions: list[Action] = []
         for key, job in self._jobs.items():
-            if job.stage is _Stage.COPYING and job.candidate == peer and job.reminders < REMINDERS_MAX:
+            if job.stage is _Stage.COPYING and job.candidate == peer:
+                job.deadline = job.until
                 job.reminders += 1
-                actions.append(self._send_offer(now, key, job))
+                actions += self._send_offer(now, key, job) if job.reminders <= REMINDERS_MAX else []
         return actions
 
+    def _on_returned(self, now: Millis, peer: NodeId) -> None:
+        if self._silent.pop(peer, None) is not None:
+            self.on_candidate(now)
+
+    def on_peer_lost(self, now: Millis, peer: NodeId) -> None:
+        """Give a candidate that was fetching only the time of a dial to reconnect."""
+        for job in self._jobs.values():
+            if job.stage is _Stage.COPYING and job.candidate == peer:
+                job.deadline = Millis(min(job.deadline, now + self._limits.accept_ms))
+
     def on_undone(self, now: Millis, peer: NodeId, key: JobKey) -> list[Action]:
-        """Handle a candidate's report that it could not fetch the replica."""
+        """Handle a candidate's report that it could not fetch the replica, which can overtake its acceptance."""
         job = self._jobs.get(key)
-        if job is None or job.candidate != peer or job.stage is not _Stage.COPYING:
+        if job is None or job.candidate != peer or job.stage not in {_Stage.OFFERED, _Stage.COPYING}:
             return [Noted(Rejected(peer, "a failure report for an unknown transfer"))]
+        job.retry = True
+        self._note_overdue(key, job)
         return self._next(now, key)
 
     def on_deadline(self, now: Millis) -> list[Action]:
@@ -457,15 +497,19 @@ class PlacementJobs:
             if self._jobs.get(key) is not job or job.deadline > now:
                 continue
             if job.stage is _Stage.QUEUED:
-                actions.append(self._send_offer(now, key, job))
+                actions += self._send_offer(now, key, job)
+            elif job.stage is _Stage.CLAIMED:
+                job.retry = True  # the receipt may have been lost
+                actions += self._next(now, key)
             else:
-                actions += self._next(now, key) if job.stage is _Stage.CLAIMED else self._skip_unresponsive(now, key)
+                actions += self._skip_unresponsive(now, key)
         return actions
 
     def expects(self, key: JobKey, holder: NodeId) -> bool:
         """Return whether a receipt from this storage node would complete a replica's placement."""
         job = self._jobs.get(key)
-        return job is not None and job.stage is not _Stage.ASKING and job.candidate == holder
+        is_current = job is not None and job.stage is not _Stage.ASKING and job.candidate == holder
+        return is_current or holder in self._overdue.get(key, ())
 
     def is_candidate(self, chunk: Digest, node: NodeId) -> bool:
         """Return whether we are offering any replica of a chunk to a node."""
@@ -473,11 +517,12 @@ class PlacementJobs:
 
     def old(self, key: JobKey) -> NodeId | None:
         """Return the holder that the job is replacing, or None."""
-        return self._jobs[key].old
+        return self._jobs[key].old if key in self._jobs else None
 
     def cancel(self, key: JobKey) -> None:
         """Remove a job, for example because its chunk is being released."""
         self._waiting.pop(key, None)
+        self._overdue.pop(key, None)
         self._declined.pop(key[0], None)
         self._claimed.pop(key[0], None)
         job = self._jobs.pop(key, None)
@@ -489,10 +534,14 @@ class PlacementJobs:
         """Remove the jobs for all replicas of a chunk."""
         for j in range(REPLICAS):
             self.cancel((chunk, j))
+        self._retries.forget(chunk)
 
     def finish(self, now: Millis, key: JobKey) -> list[Action]:
         """Complete a placement whose storage node has signed a receipt for the replica."""
-        self._retry_ms = self._limits.retry_ms
+        if self._has_overflowed and key[0] in self._retries:
+            self.on_candidate(now)
+        self._retries.forget(key[0])  # the caller repeats the search for the chunk's other replicas
+        self._unplaced.pop(key[0], None)
         return self.drop(now, key)
 
     def drop(self, now: Millis, key: JobKey) -> list[Action]:

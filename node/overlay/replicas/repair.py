@@ -58,11 +58,6 @@ class Repairs:
         short = [custody for custody in self._custodies.watched.values() if is_short(custody, self._custodies.copies)]
         return [action for custody in short for action in self.repair(now, custody)]
 
-    def retry(self, now: Millis) -> list[Action]:
-        """Repeat the repairs that found no holder."""
-        unplaced = [self._custodies.watched.get(chunk) for chunk in self._placing.take_unplaced()]
-        return [action for custody in unplaced if custody is not None for action in self.repair(now, custody)]
-
     def repair(self, now: Millis, custody: Custody) -> list[Action]:
         """Look for the holders that a chunk is missing, if that is our task in this epoch."""
         chunk = custody.deposit.chunk
@@ -123,8 +118,11 @@ class Repairs:
             return self._custodies.note_barred_file(chunk, peer, has_file=False)
         if self._watch.is_asking(peer, chunk):
             self._watch.health.on_lost_replica(now, peer)
+        is_first_loss = peer not in custody.left
         custody.pass_over(peer, self._limits.ranks_max)
-        return self.strike_off(now, custody, peer)
+        actions = self.strike_off(now, custody, peer)
+        # Only now is it a candidate, and perhaps the only one. If it keeps dropping the replica, it waits for an epoch.
+        return actions + self.repair(now, custody) if is_first_loss else actions
 
     def on_missing(self, now: Millis, peer: NodeId, chunk: Digest, holder: NodeId, exchange: int) -> list[Action]:
         """Handle a report that a storage node of our chunk is gone: repair, unless we saw it pass a challenge."""

@@ -68,6 +68,7 @@ from node.overlay.replicas.reclaim import Reclaimer
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
+from node.overlay.replicas.retries import NEVER
 from node.overlay.replicas.self_check import SELF_CHECK, SelfCheck
 from node.overlay.replicas.sweep import SWEEP, Sweep
 from node.overlay.replicas.withdrawal import Withdrawals
@@ -146,7 +147,7 @@ class Replicator:
             me, network, limits, custodies, register, verify, seed_at, accepts, self._reclaimer
         )
         self._renewals = Renewals(me, keys, limits, custodies, register, repairs)
-        self.withdrawals = Withdrawals(me, network, rows)
+        self.withdrawals = Withdrawals(me, network, limits, rows)
         self._members = Membership(
             me,
             network,
@@ -166,7 +167,9 @@ class Replicator:
         )
         self._yielding = Evictor(me, register, limits, custodies, placing, taking, repairs.release, self._reclaimer)
         self.handover = self._yielding.progress
-        self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
+        self.inventory = Inventory(
+            me, network, custodies, placing, taking, register, self._renewals.current, self._yielding, watch.up
+        )
         self._calls: dict[Digest, int] = {}
         self._deferred: dict[Digest, Place] = {}
         """New deposits that wait for the answers to offers of the old ones. They apply when an epoch starts."""
@@ -208,13 +211,15 @@ class Replicator:
         self._seeds[epoch] = seed
         while len(self._seeds) > self._limits.seeds_max:
             del self._seeds[next(iter(self._seeds))]
+        is_new_day = epoch // self._limits.sync_hours != self._epoch // self._limits.sync_hours
         self._epoch = self._renewals.epoch = epoch
         self._custodies.now = now
         self._placing.new_epoch(self._slot())
         self._frames.clear()
         self._watch.new_epoch()
         self._taking.corrupt_senders.new_epoch()
-        actions = self.withdrawals.remind() if epoch % self._limits.sync_hours == 0 else []
+        self.withdrawals.new_epoch()
+        actions = self.withdrawals.remind() if is_new_day else []
         if self._custodies:
             delay = self._rng.randrange(self._limits.jitter_ms + 1)
             actions.append(SetTimer(ROUND, Millis(now + delay)))
@@ -226,12 +231,14 @@ class Replicator:
     def on_peer_up(self, now: Millis, peer: NodeId, _dialled: bool) -> list[Action]:
         """Record a connection. While we have one, missed challenges count against the holder."""
         self._watch.on_peer_up(peer)
+        self.withdrawals.on_heard(now, peer)
         return self._end_step(now, self._placing.on_peer_up(now, peer))
 
-    def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Action]:
+    def on_peer_lost(self, now: Millis, peer: NodeId) -> list[Action]:
         """Record a disconnection. Challenges and exchanges with that peer time out or fail separately."""
         self._watch.up.pop(peer, None)
-        return []
+        self._placing.on_peer_lost(now, peer)
+        return self._end_step(now, [])
 
     def on_failed(self, now: Millis, _peer: NodeId, exchange: int) -> list[Action]:
         """Handle the failure of one of our offers or notices."""
@@ -252,10 +259,17 @@ class Replicator:
             return self._end_step(now, actions)
         self._armed = None
         actions = self._placing.on_deadline(now) + self._taking.on_deadline(now)
-        if self._placing.take_retry(now):
-            actions += self._repairs.retry(now)
-            self._sweep.try_backlog(self._custodies.totals.short if self._placing.take_new_candidate() else 0)
-        return self._end_step(now, actions)
+        return self._end_step(now, actions + self._retry(now) + self.withdrawals.retry(now, self._watch.up))
+
+    def _retry(self, now: Millis) -> list[Action]:
+        """Repeat the placements, repairs and handovers whose retry is due."""
+        chunks, is_all = self._placing.take_retries(now)
+        self._sweep.try_backlog(self._custodies.totals.short if is_all else 0)
+        actions: list[Action] = []
+        for custody in map(self._custodies.get, chunks):
+            if custody is not None:
+                actions += self._repairs.repair(now, custody) + self._exclusions.enforce(now, custody)
+        return actions + self._yielding.on_epoch(now) if chunks else actions
 
     def _round(self, now: Millis) -> list[Action]:
         actions = self._sweep.on_round(now, is_yielding=self._yielding.excess().includes)
@@ -304,10 +318,10 @@ class Replicator:
                 return self._taking.on_offer(now, peer, spoken, exchange, self._slot())
             case frames.ReplicaReply(answer):
                 return self._placing.on_reply(now, peer, exchange, answer)
+            case frames.CopyUndone(chunk) | frames.ReplicaReleased(chunk) if chunk in self.withdrawals:
+                return self.withdrawals.on_released(now, peer, chunk)
             case frames.CopyUndone(chunk, j):
-                return [] if chunk in self.withdrawals else self._placing.on_undone(now, peer, (chunk, j))
-            case frames.ReplicaReleased(chunk) if chunk in self.withdrawals:
-                return self.withdrawals.on_released(peer, chunk)
+                return self._placing.on_undone(now, peer, (chunk, j))
             case frames.ReplicaReleased(chunk):
                 return self._repairs.on_released(now, peer, chunk)
             case frames.HolderMissing(chunk) if chunk in self.withdrawals:
@@ -325,7 +339,7 @@ class Replicator:
             case Place():
                 return self._end_step(now, self._place(now, call, order))
             case WithdrawChunk(chunk):
-                return self._withdraw(call, chunk)
+                return self._end_step(now, self._withdraw(now, call, chunk))
             case RejectReplica():
                 return self._end_step(now, self._repairs.reject(now, order))
             case AdoptReplicas():
@@ -374,11 +388,11 @@ class Replicator:
         dropped = self._custodies.trim(self._placing.chunks)
         actions += [Finished(self._calls.pop(chunk), None) for chunk in dropped if chunk in self._calls]
         actions += self._sweep.arm(now)
-        at = self._placing.deadline()
+        at = min(self._placing.deadline(), self.withdrawals.deadline())
         incoming = self._taking.deadline()
         if incoming is not None and incoming < at:
             at = incoming
-        if at < 1 << 62 and (self._armed is None or at < self._armed):
+        if at < NEVER and (self._armed is None or at < self._armed):
             self._armed = at
             actions.append(SetTimer(JOBS, at))
         return actions
@@ -443,10 +457,10 @@ class Replicator:
         placed = receipt_rules.settlement(custody) if chunk in self._calls else None
         return [] if placed is None else [Finished(self._calls.pop(chunk), placed)]
 
-    def _withdraw(self, call: int, chunk: Digest) -> list[Action]:
+    def _withdraw(self, now: Millis, call: int, chunk: Digest) -> list[Action]:
         """Start withdrawing one of our chunks from its holders. The command finishes immediately."""
         custody = self._custodies.get(chunk)
-        actions = self.withdrawals.begin(chunk, custody, self._custodies.barred_with_file(chunk))
+        actions = self.withdrawals.begin(now, chunk, custody, self._custodies.barred_with_file(chunk))
         actions += self._repairs.forget(custody) if custody is not None and custody.owned else []
         return actions + [
             Finished(finished_call, None) for finished_call in dict.fromkeys((self._calls.pop(chunk, call), call))

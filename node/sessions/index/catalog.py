@@ -20,7 +20,7 @@ from consensus.replicas.deposits import replica_key
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, REVEALED
 from node.net.host import Host
 from node.net.transfer import Readable
-from node.overlay.replica_protocol.host_messages import Place, Untimely, WithdrawChunk
+from node.overlay.replica_protocol.host_messages import Place, Unplaced, Untimely, WithdrawChunk
 from node.overlay.replica_protocol.index_pages import is_page, page_name
 from node.overlay.replicas.custody_index import read_fields
 from node.overlay.replicas.custody_table import CopiesChanged
@@ -95,6 +95,7 @@ class Catalog:
         self.on_safe: Callable[[], None] = lambda: None
         """Called when everything that was added is in pages that have storage nodes."""
         host.on_fact(CopiesChanged, self._on_change)
+        host.on_fact(Unplaced, self._on_change)  # a replaced page is withdrawn only when the placement has ended
         host.on_fact(Untimely, self._on_change)
 
     async def load(self) -> None:
@@ -110,7 +111,7 @@ class Catalog:
         """Wake the task that writes queued index updates into pages."""
         self._stirred.set()
 
-    def _on_change(self, fact: CopiesChanged | Untimely) -> None:
+    def _on_change(self, fact: CopiesChanged | Unplaced | Untimely) -> None:
         if is_page(self._me, fact.chunk):
             if isinstance(fact, Untimely):
                 self._untimely.add(fact.chunk)

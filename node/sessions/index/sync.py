@@ -31,7 +31,9 @@ from node.sessions.index.index_log import IndexLog, IndexLogWriteError
 from node.store import CommitConflictError, Delete, Store
 
 RETRY_S: Final = 60
-"""The retry delay after the log has rejected a body, or a page of another device could not be fetched."""
+"""The retry delay after the log has rejected a body."""
+REFETCH_S: Final = 5
+"""The first delay after a page of another device could not be fetched."""
 RENEW_S: Final = 3600
 """How often the log's expiry is checked."""
 BATCH: Final = 4096
@@ -107,7 +109,7 @@ class IndexSync:
     async def _merge_remote_edits(self) -> None:
         async for key, entry in self._store.scan(LOGS, ("entry", int(LogName.INDEX))):
             self._note(NodeId(bytes(key[2])), entry)  # type: ignore[arg-type]
-        pause_s = RETRY_S
+        pause_s = REFETCH_S
         while True:
             self._learned = trio.Event()
             authors, self._changed = self._changed, set()
@@ -120,4 +122,4 @@ class IndexSync:
                     incomplete.add(author)
             self._changed |= incomplete
             await wait_period(pause_s if incomplete else float("inf"), unless=self._learned)
-            pause_s = doubled(pause_s, RENEW_S) if incomplete else RETRY_S
+            pause_s = doubled(pause_s, RENEW_S) if incomplete else REFETCH_S

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import trio
 
+from consensus.backoff import RetryDelays
 from consensus.ids import Digest, NodeId
 from consensus.replicas.deposits import Segment
 from node.net.host import Host
@@ -41,6 +42,9 @@ from pipeline.stores import NoSpaceError
 GRANTS_MAX: Final = 4096
 IDLE_TIMEOUT_S: Final = 300.0
 """The idle timeout of a fetch. A transfer occupies one of few slots, and may last two hours."""
+REFUSED_RETRIES: Final = 4
+REFUSED_PAUSE_S: Final = (0.5, 4.0)
+"""The delays after a refused fetch. A sender of an earlier release allows it only after a write to its disk."""
 REREAD_S: Final = 0.2
 INLINE_BYTES: Final = 16 << 10
 """A replica up to this size is read without a thread. That takes one disk access, like looking up its size."""
@@ -172,10 +176,8 @@ class Custodian:
         within = max(0, order.until - self._host.clock.now()) / 1000
         with trio.move_on_after(within), trio.move_on_after(IDLE_TIMEOUT_S) as patience:
             try:
-                have = await trio.to_thread.run_sync(self._files.partial_size, order.root)
-                if have > order.size:
+                if await trio.to_thread.run_sync(self._files.partial_size, order.root) > order.size:
                     await self._discard_download(order.root)
-                    have = 0
 
                 async def put(at: int, data: bytes) -> None:
                     await trio.to_thread.run_sync(self._files.append, order.root, at, data)
@@ -183,7 +185,7 @@ class Custodian:
                     patience.deadline = min(earned, trio.current_time() + IDLE_TIMEOUT_S)
                     await self._receiving.wait(len(data))
 
-                await fetch(self._swarm, order.peer, what, have, put)
+                await self._fetch_despite_refusals(order.peer, what, put)
                 fetched = await trio.to_thread.run_sync(self._files.finish, order.root)
             except NoSpaceError:
                 # the partial file would use space that others need
@@ -192,6 +194,21 @@ class Custodian:
                 pass  # the next candidate is tried, and `files` has noted a fault of the disk
         root, size = fetched if fetched is not None else (None, 0)
         self._host.submit(Fetched(order.ref, root, size))
+
+    async def _fetch_despite_refusals(
+        self, peer: NodeId, what: Replica, put: Callable[[int, bytes], Awaitable[None]]
+    ) -> None:
+        delays = RetryDelays(*REFUSED_PAUSE_S)
+        for retries in count():
+            have = await trio.to_thread.run_sync(self._files.partial_size, what.root)
+            try:
+                await fetch(self._swarm, peer, what, have, put)
+            except PeerRejectedError:
+                if retries == REFUSED_RETRIES:
+                    raise
+                await trio.sleep(delays.next())
+            else:
+                return
 
     async def _discard_download(self, root: Digest) -> None:
         with suppress(OSError):  # the comparison of files and records tries again

@@ -22,6 +22,8 @@ from node.runtime.log import EventLog
 
 DEADLINE_S: Final = 2 * 3600.0
 """The timeout of one download, equal to the time that a storage node has to fetch a replica."""
+REFUSED_PAUSE_S: Final = 5.0
+"""The pause after a refusal, so that the second download does not meet the same passing fault."""
 
 
 class DownloadAudit:
@@ -73,6 +75,7 @@ class DownloadAudit:
             try:
                 await fetch(self._swarm, node, replica, 0, hash_piece)
             except PeerRejectedError:
+                await trio.sleep(min(REFUSED_PAUSE_S, self._epoch_s / 100))
                 return DownloadOutcome.REFUSED
             is_intact = root([*leaves, *([blake3(rest).digest()] if rest else [])]) == replica.root
             return DownloadOutcome.INTACT if is_intact else DownloadOutcome.CORRUPT

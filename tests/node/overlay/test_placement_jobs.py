@@ -257,7 +257,8 @@ def test_nodes_that_keep_dropping_replica_are_skipped_if_others_exist() -> None:
         world.run(1)
         thrashers = (thrashers + [node for node in world.holders(chunk) if node not in first])[:2]
     assert len(thrashers) == 2
-    assert [[fact.peer for fact in owner.events_of(Serve)].count(node) for node in thrashers] == [1, 1]
+    grants = [fact.peer for fact in owner.events_of(Serve)]
+    assert [grants.count(node) for node in thrashers] == [2, 2], "one for the offer, and one for its acceptance"
     assert len(world.holders(chunk)) == 3
 
 

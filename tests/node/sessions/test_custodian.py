@@ -11,7 +11,7 @@ import trio.testing
 
 from consensus.ids import Digest, Millis, NodeId
 from node.net.host import Host
-from node.net.swarm import Swarm
+from node.net.swarm import PeerRejectedError, Swarm
 from node.overlay.replica_protocol.host_messages import Discard, Fetch, Fetched
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas.custodian import IDLE_TIMEOUT_S, PACE, Custodian
@@ -34,11 +34,17 @@ class RecordingHost:
 
 
 async def timed_fetch(
-    monkeypatch: pytest.MonkeyPatch, folder: Path, pauses: list[tuple[float, int]], mbit_per_s: int = 0
+    monkeypatch: pytest.MonkeyPatch,
+    folder: Path,
+    pauses: list[tuple[float, int]],
+    mbit_per_s: int = 0,
+    refused_s: float = 0,
 ) -> tuple[float, Fetched]:
     """Fetch from a peer that follows `pauses`, as (seconds to wait, bytes to send). Return the duration and result."""
 
     async def fetch(*args: Any) -> None:
+        if trio.current_time() < began + refused_s:
+            raise PeerRejectedError("nothing under that root is for you")
         put, at = args[-1], 0
         for seconds, count in pauses:
             await trio.sleep(seconds)
@@ -96,6 +102,12 @@ async def test_stalled_fetch_times_out_early_and_slow_fetch_runs_to_deadline(
 async def test_fetch_keeps_to_the_rate_limit(monkeypatch, tmp_path, autojump_clock) -> None:
     took, _ = await timed_fetch(monkeypatch, tmp_path, [(0, 125_000)] * 10, mbit_per_s=1)
     assert took == pytest.approx(10, abs=0.1)
+
+
+@pytest.mark.parametrize(("refused_s", "seconds", "size"), [(0.1, 0.5, 100), (7, 7.5, 100), (60, 7.5, 0)])
+async def test_refused_fetch_is_repeated_for_seconds(monkeypatch, tmp_path, autojump_clock, refused_s, seconds, size):
+    took, answer = await timed_fetch(monkeypatch, tmp_path, [(0, 100)], refused_s=refused_s)
+    assert (took, answer.size) == (seconds, size)
 
 
 async def test_discard_after_shutdown_is_ignored_and_left_to_the_sweep(tmp_path: Path) -> None:
