@@ -153,6 +153,7 @@ class StatusApi:
             "replica_bytes_most": daemon.capacity,
             **cast(calls.DiskSpace, daemon.replicas.disk(daemon.control.home)),
             "leaving": daemon.offering.is_leaving,
+            "departure_waits": daemon.offering.waits(),
             "excluded": agreement is not None
             and is_excluded(agreement.participant.next()[0].checkpoint.roster, daemon.me),
             "handover": handover_status(daemon.peer.replicate),

@@ -3,7 +3,7 @@
 from typing import Annotated, Final, NotRequired, TypedDict
 
 from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
-from node.network_spec.calls import FinalityStatus
+from node.network_spec.calls import DepartureWait, FinalityStatus
 from node.sessions.calls import IndexSummary, ReplicationSummary, SessionRow
 from node.volunteering.calls import ReplicaHandover, StalledRepair
 
@@ -146,6 +146,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     holders_outdated: Annotated[int, "Storage nodes that run an older release."]
     replica_bytes_most: Annotated[int, "Bytes offered for replicas."]
     leaving: Annotated[bool, "Whether the node is leaving the network."]
+    departure_waits: NotRequired[Annotated[list[DepartureWait], "What a leaving node waits for; empty once done."]]
     excluded: NotRequired[Annotated[bool, "Whether the voters have excluded this node from storage."]]
     handover: NotRequired[ReplicaHandover]
     newer_terms_peer: NotRequired[Annotated[str | None, "A member whose network file has newer storage terms."]]

@@ -8,6 +8,8 @@ import pytest
 from node.cli import main
 from node.control.client import NoDaemonError
 from node.joining import leaving
+from node.overlay.replicas.excess import HandoverConditions, HandoverState
+from node.volunteering.departure import departure_waits
 
 pytestmark = pytest.mark.component
 
@@ -23,6 +25,7 @@ BEGUN: dict[str, Any] = {
     "chunks_owed": 0,
     "replicas_owed": 0,
 }
+DEAD_DISK = {"code": "disk", "needs_action": True, "message": "the disk is dead"}
 GONE = NoDaemonError(Path("home"))
 DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarce_copies"), 0) | {"done": True}
 
@@ -33,9 +36,12 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
         ([], [BEGUN, BEGUN, DONE], 0, "can be switched off now"),
         ([], [BEGUN, *[GONE] * 30, BEGUN, DONE], 0, "can be switched off now"),  # as during an update
         ([], [BEGUN, *[GONE] * 99], 3, "stores 4 replicas"),
-        (["--no-wait"], [BEGUN], 1, "not before 2027-01-15 08:00:00 UTC"),
+        (["--no-wait"], [BEGUN], 1, "off yet: other members must prove that they store the replicas"),
         (["--no-wait"], [BEGUN | {"not_before": None}], 1, "in the background: keep it running"),
-        ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "No node accepts the remaining 4 replicas"),
+        ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "no node accepts 4 replicas, because"),
+        ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "1 chunk will exist only on"),
+        ([], [BEGUN, *[BEGUN | {"untaken": 4, "last_copies": 0}] * 40], 1, "has another on record"),
+        ([], [BEGUN, *[DONE | {"done": False, "waits": [DEAD_DISK]}] * 40], 1, "off: the disk is dead."),
         ([], [BEGUN, BEGUN | {"leaving": False}], 1, "This node stays"),
         (["--stay"], [DONE | {"leaving": False, "done": False}], 0, "offers storage again"),
     ],
@@ -57,7 +63,7 @@ def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
         answer = next(answers)
         if isinstance(answer, NoDaemonError):
             raise answer
-        return answer
+        return dict(answer)
 
     monkeypatch.setattr(leaving, "ask", ask)
     monkeypatch.setattr("node.home.data_directory.Home.check", lambda _: None)
@@ -67,3 +73,36 @@ def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
     output = capsys.readouterr().out
     assert said in output
     assert "--stay" in words or "the only replica of 1 chunk" in output
+    assert " 0 chunks" not in output
+
+
+EMPTY = DONE | {"done": False}
+UNTAKEN = BEGUN | {"untaken": 4}
+NO_VOTE = {"state": "only_voter", "nodes": [], "finality": {"node": "ab" * 32, "own_problem": {"message": "stuck"}}}
+
+
+@pytest.mark.parametrize(
+    ("progress", "conditions", "disk", "code", "needs_action", "remedy"),
+    [
+        (EMPTY, {}, None, "deleting", False, ""),
+        (EMPTY, {}, "the replica disk is missing", "disk", True, "store claim-replicas"),
+        (BEGUN, {}, "the replica disk is read-only", "disk", True, "is read-only"),
+        (UNTAKEN, {"states": [HandoverState.TRANSFERRING]}, None, "transferring", False, ""),
+        (BEGUN, {"states": [HandoverState.NOT_ACCEPTED]}, None, "confirming", False, ""),
+        (UNTAKEN, {"states": [HandoverState.NOT_ACCEPTED]}, None, "not_accepted", True, "offer more space"),
+        (UNTAKEN, {"states": [HandoverState.REBUILT]}, None, "owners_absent", True, "store owners"),
+        (UNTAKEN | {"has_successors": False}, {}, None, "no_successor", True, "store.replicas_gb"),
+        (BEGUN, {"silent_holders": [b"\xab" * 32]}, None, "holders_offline", True, "ask abab"),
+        (BEGUN, {"is_connected": False}, None, "isolated", True, "doctor"),
+    ],
+)
+def test_every_wait_is_named(progress, conditions, disk, code, needs_action, remedy):
+    (wait,) = departure_waits(progress, None, HandoverConditions(**conditions), disk)
+    assert (wait["code"], wait["needs_action"]) == (code, needs_action)
+    assert remedy in wait["message"]
+
+
+def test_node_without_replicas_waits_only_for_its_vote():
+    assert departure_waits(DONE, None, HandoverConditions(), "the replica disk is missing") == []
+    waits = departure_waits(DONE, NO_VOTE, HandoverConditions(), None)
+    assert waits == [{"code": "vote", "needs_action": True, "message": "stuck"}]

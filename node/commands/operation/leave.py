@@ -6,11 +6,12 @@ from collections.abc import Iterator
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO
 from node.health.finality import describe_tolerance
-from node.health.voter_changes import describe_handover
 from node.home.data_directory import Home
 from node.joining.leaving import is_refused, set_leaving, wait_for_handover
 from node.network_spec.calls import LeaveResult
-from node.text.console import Console, format_count, format_time, size
+from node.network_spec.membership import joined_network
+from node.sessions.storage.own_lease import describe_absence
+from node.text.console import Console, format_count, size
 
 
 def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -29,7 +30,7 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
     elif not result["done"] and not is_refused(result):
         console.say("This node is now leaving, and continues in the background: keep it running.")
         console.say("`lucid-node leave` shows when it can be switched off, and `lucid-node leave --stay` cancels.")
-    for line in _verdict(result):
+    for line in _verdict(result, home):
         console.say(line)
     console.result(result)
     return DONE if result["done"] else NO
@@ -38,8 +39,13 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _wait_with_progress(result: LeaveResult, home: Home, console: Console) -> LeaveResult:
     total = result["replica_bytes"]
     progress = console.progress("handed over", total=total)
+    shown = set[str]()
 
     def show(now: LeaveResult) -> None:
+        for wait in now["waits"]:
+            if wait["code"] not in shown:
+                shown.add(wait["code"])
+                console.say(f"Waiting: {wait['message']}.")
         progress.update(max(0, total - now["replica_bytes"]), f"({format_count(now['replicas'], 'replica')} left)")
 
     try:
@@ -50,10 +56,8 @@ def _wait_with_progress(result: LeaveResult, home: Home, console: Console) -> Le
 
 def _at_stake(result: LeaveResult) -> Iterator[str]:
     """Describe what other nodes would lose if this node were switched off now."""
-    if (vote := result.get("vote")) and vote["state"] != "free" and not is_refused(result):
-        yield f"Finality may still need this node: {describe_handover(vote)}."
-        if vote["state"] == "resigning" and vote["remaining"] <= 2:
-            yield f"With the {format_count(vote['remaining'], 'voter')} left, {describe_tolerance(vote['remaining'])}."
+    if (vote := result.get("vote")) and vote["state"] == "resigning" and vote["remaining"] <= 2:
+        yield f"With the {format_count(vote['remaining'], 'voter')} left, {describe_tolerance(vote['remaining'])}."
     if result["replicas"]:
         yield (
             f"This node stores {format_count(result['replicas'], 'replica')} for others "
@@ -72,43 +76,39 @@ def _at_stake(result: LeaveResult) -> Iterator[str]:
         )
 
 
-def _verdict(result: LeaveResult) -> Iterator[str]:
+def _waits(result: LeaveResult) -> Iterator[str]:
+    """Describe what the node waits for, and the price of not waiting for an obstacle to end."""
+    for wait in result["waits"]:
+        yield f"Do not switch this node off{'' if wait['needs_action'] else ' yet'}: {wait['message']}."
+    if is_refused(result):
+        yield "It hands over its replicas meanwhile, and its vote once it can. `lucid-node leave --stay` cancels both."
+    if not result["replicas"] or not any(wait["needs_action"] and wait["code"] != "vote" for wait in result["waits"]):
+        return
+    if result["last_copies"]:
+        yield (
+            f"The node keeps trying. If you switch it off anyway, {format_count(result['last_copies'], 'chunk')} will "
+            "exist only on their owners' disks: ask the owners to run `lucid-node backup --chunks --to DIR` first."
+        )
+    else:
+        yield "The node keeps trying. If you switch it off anyway, each chunk loses a copy, but has another on record."
+
+
+def _verdict(result: LeaveResult, home: Home) -> Iterator[str]:
     if not result["leaving"]:
         yield "This node stays in the network: leaving was cancelled in the meantime."
     elif result["done"]:
         yield "The node no longer stores anything for others: it can be switched off now."
-    elif (vote := result.get("vote")) and is_refused(result):
-        yield f"Do not switch this node off: {describe_handover(vote)}."
-        yield "It hands over its replicas meanwhile, and its vote once it can. `lucid-node leave --stay` cancels both."
-    elif result["replicas"] and result["untaken"] == result["replicas"]:
-        cause = (
-            "the members that could store them are offline or have no free space"
-            if result.get("has_successors", True)
-            else "apart from their owners, no member that may store them offers disk space"
-        )
-        yield (
-            f"No node accepts the remaining {format_count(result['replicas'], 'replica')}: "
-            f"{cause}. The node retries regularly (hourly on mainnet)."
-        )
-        yield (
-            f"If you switch it off anyway, {result['last_copies']} of these chunks will exist only on their owners' "
-            "disks: ask the owners to run `lucid-node backup --chunks --to DIR` first."
-        )
-    elif result["not_before"] is not None:
-        yield (
-            f"Do not switch the node off yet, and not before {format_time(result['not_before'])}: "
-            "other nodes must first prove that they store the replicas."
-        )
+    else:
+        yield from _waits(result)
     if result["chunks_owed"]:
         yield (
             f"Of your own recordings, {format_count(result['chunks_owed'], 'chunk is', 'chunks are')} not fully "
             "replicated yet: keep this disk until `status` shows no pending replicas."
         )
     if result["done"]:
-        yield (
-            "Your own recordings stay on their storage nodes. To restore them elsewhere you need `lucid-node keys "
-            "export --out FILE`."
-        )
+        if (terms := joined_network(home)) is not None:
+            yield describe_absence(terms)
+        yield "To restore your recordings from the network elsewhere, you need `lucid-node keys export --out FILE`."
         yield "`lucid-node service uninstall` removes the service, and `./lucid uninstall` removes the program."
 
 

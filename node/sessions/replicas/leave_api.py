@@ -18,6 +18,7 @@ class LeaveApi:
         self._handover = handover
         self._offering = offering
         self._review = review
+        offering.vote_handover = handover
 
     def register(self, control: ControlServer) -> None:
         control.register(calls.LEAVE, self._leave)
@@ -38,6 +39,7 @@ class LeaveApi:
             **replicas,
             "done": replicas["done"] and (vote is None or vote["state"] == "free"),
             "vote": vote,
+            "waits": self._offering.waits(),
             "chunks_owed": totals["chunks_owed"],
             "replicas_owed": totals["replicas_owed"],
             "owed_since": totals["owed_since"],
