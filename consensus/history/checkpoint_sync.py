@@ -11,7 +11,9 @@ assumes that past voters did not sell their keys after their term.
 Source: docs/internals/protocol.md §9. The term comes from Ethereum.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from io import BytesIO
+from itertools import islice
 from typing import Final, NamedTuple
 
 from consensus.blocks.actions import Keep
@@ -61,8 +63,6 @@ class VerifiedCheckpoint(NamedTuple):
     state: State
     verdict: ChainVerdict
     rows: tuple[Keep, ...]
-    rest: tuple[bytes, ...]
-    """The remaining sections of the checkpoint file. They hold the execution layer's data and are not verified here."""
     voter_sets: tuple[tuple[int, Digest], ...] = ()
     """The epoch and fingerprint of every voter set since the genesis."""
     steps: tuple[tuple[bytes, Finality], ...] = ()
@@ -101,40 +101,47 @@ def encode_sections(parts: Iterable[bytes]) -> Iterator[bytes]:
         yield len(part).to_bytes(_LENGTH, "big") + part
 
 
-def split(data: bytes) -> list[bytes]:
-    """Split a checkpoint file into sections. Raise MalformedError if truncated, too long or of another version."""
-    if data[: len(MAGIC) - 1] != MAGIC[:-1]:
+def read_sections(read: Callable[[int], bytes]) -> Iterator[bytes]:
+    """Yield the sections of a checkpoint file. Raise MalformedError if truncated, too long or of another version.
+
+    `read` returns the next bytes of the file, and fewer than requested only at its end.
+    """
+    magic = read(len(MAGIC))
+    if magic[: len(MAGIC) - 1] != MAGIC[:-1]:
         raise MalformedError("not a checkpoint file: use a file written by `lucid-node checkpoint save`")
-    if data[: len(MAGIC)] != MAGIC:
+    if magic != MAGIC:
         raise MalformedError("unsupported checkpoint file version")
-    at = len(MAGIC)
-    sections = list[bytes]()
-    while at < len(data):
-        size = int.from_bytes(data[at : at + _LENGTH], "big")
-        at += _LENGTH
-        if size > SECTION_BYTES_MAX or len(sections) == SECTIONS_MAX:
+    count = 0
+    while length := read(_LENGTH):
+        size = int.from_bytes(length, "big")
+        if size > SECTION_BYTES_MAX or count == SECTIONS_MAX:
             raise MalformedError("checkpoint file is too long")
-        if at + size > len(data):
+        if len(length) < _LENGTH or len(section := read(size)) < size:
             raise MalformedError("checkpoint file is truncated")
-        sections.append(data[at : at + size])
-        at += size
-    if len(sections) < 2:
+        count += 1
+        yield section
+    if count < 2:
         raise MalformedError("checkpoint file is truncated")
-    return sections
+
+
+def split(data: bytes) -> list[bytes]:
+    """Return the sections of a checkpoint file that is in memory. Raise MalformedError like `read_sections`."""
+    return [*read_sections(BytesIO(data).read)]
 
 
 def accept(spec: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> VerifiedCheckpoint:
     """Verify that a checkpoint file's sections hold a final state of this network, and return that state.
 
     Raise MalformedError or InvalidProofError for the first fault. Costs the proof's signature checks and one hash over
-    all data.
+    all data. If `parts` is an iterator, the execution layer's sections are left in it, and are not verified here.
     """
-    encoded, snapshot, *more = parts
+    remaining = iter(parts)
+    encoded, snapshot = islice(remaining, 2)
     proof = read_proof(encoded)
     trust = genesis_trust(spec)
     verdict = check(proof, trust, verify)
     count = len(referenced_credits(snapshot))
-    rows = {encoded_credits_digest(spec, unwrap_row(row)): row for row in more[:count]}
+    rows = {encoded_credits_digest(spec, unwrap_row(row)): row for row in islice(remaining, count)}
     state, point = read(spec, snapshot, rows.get)
     header = proof.headers[0]
     if header.state != state.state or header.parent != state.id or header.slot <= state.slot:
@@ -153,7 +160,7 @@ def accept(spec: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Ver
     signers = [trust.voters, *(hand_over.successors for hand_over in proof.hand_overs)]
     signed = [*(hand_over.finality for hand_over in proof.hand_overs), proof.finality]
     steps = tuple((voters, finality) for voters, finality in zip(signers, signed, strict=True) if finality)
-    return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]), tuple(voter_sets(proof, trust)), steps)
+    return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(voter_sets(proof, trust)), steps)
 
 
 def replaced_tables(*, has_reached: bool) -> tuple[str, ...]:

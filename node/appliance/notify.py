@@ -28,13 +28,18 @@ def send(state: str) -> None:
         sock.sendto(state.encode(), "\0" + name[1:] if name.startswith("@") else name)
 
 
+def extend_once() -> None:
+    """Give start-up another EXTEND_S seconds."""
+    send(f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1_000_000}")
+
+
 async def extend(progress: Callable[[], int]) -> None:
     """Extend systemd's start timeout whenever there is progress, until cancelled."""
     before = progress()
     while True:
         await trio.sleep(EXTEND_S / 2)
         if progress() != before:
-            send(f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1_000_000}")
+            extend_once()
         before = progress()
 
 

@@ -235,7 +235,7 @@ class Engine:
 
     def needs_kept_state(self, verb: str, arguments: Sequence[Any]) -> bool:
         """Return whether a request reads account state that pruning keeps, so that its absence is damage."""
-        return verb in ("build", "judge", "replay", "session_state") or self._evm.head in arguments[:1]
+        return verb in ("build", "judge", "judge_old", "replay", "session_state") or self._evm.head in arguments[:1]
 
     def _name(self, name: bytes) -> Digest:
         return self._evm.genesis if name == GENESIS_PAYLOAD else Digest(name)

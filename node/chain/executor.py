@@ -28,6 +28,8 @@ from node.store.damage_reports import report_damage
 
 FULL_S: Final = 5.0
 """The retry interval when the disk is full."""
+OLD_S: Final = 300
+"""A block of this age is one of many, so the worker may store it together with the following ones."""
 
 
 class PayloadRefusedError(LucidError):
@@ -89,6 +91,9 @@ class Executor(WorkerClient):
     If that is damaged, `run` raises DatabaseDamagedError, and the open requests get no response.
     """
 
+    now_ms: Callable[[], int] | None = None
+    """The clock by which blocks count as old. Set it only if their payloads can be replayed after a worker's crash."""
+
     def __init__(self, folder: Path, spec: ChainSpec) -> None:
         words = [folder, spec.chain_id, spec.began_s, spec.slot_s, spec.contracts]
         hint = f"see the log, and check the owner and the disk of {folder}"
@@ -144,7 +149,8 @@ class Executor(WorkerClient):
 
     async def validate(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:
         """Validate and execute a payload. Raises PayloadRefusedError, or KeyError for an unknown parent."""
-        await self.ask("judge", encode_terms(terms), name, payload)
+        is_old = self.now_ms is not None and self.spec.time_of(terms.slot) + OLD_S < self.now_ms() // 1000
+        await self.ask("judge_old" if is_old else "judge", encode_terms(terms), name, payload)
 
     async def replay(self, payload: bytes) -> None:
         """Re-execute a payload that was validated earlier."""

@@ -17,6 +17,7 @@ from consensus.ids import Digest, keccak256
 from node.chain.execution import index
 from node.chain.execution.accounts import STATE_ROOT, rows_below
 from node.chain.execution.evm import Evm
+from node.chain.execution.index import SIZE
 from node.chain.execution.receipts import header_fields
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.voting.token_holders import GIVEN, accounts_in
@@ -33,8 +34,6 @@ GROWN: Final = 4
 """Prune again once the database has grown by its size divided by this."""
 LEAST_BYTES: Final = 4 << 20
 """The minimum database size for pruning."""
-SIZE: Final = b"size"
-"""The key that stores the database size after the last pruning."""
 
 
 class _RetainedWindow(NamedTuple):

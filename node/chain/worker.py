@@ -1,7 +1,8 @@
 """The execution worker process: python -P -m node.chain.worker FD FOLDER CHAIN_ID BEGAN_S SLOT_S CONTRACTS
 
 It answers requests from an inherited socket one at a time, and prunes between them. It exits when the socket closes,
-and the kernel kills it if its parent dies. Every write is durable before its response is sent.
+and the kernel kills it if its parent dies. Every write is durable before its response is sent, except after
+`judge_old`: those wait until the daemon pauses, or makes a request that is not part of executing old blocks.
 
 Source: docs/internals/architecture.md.
 """
@@ -10,10 +11,11 @@ import os
 import signal
 import socket
 import sys
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from select import select
-from typing import NoReturn
+from typing import Any, Final, NoReturn
 
 from node.runtime.startup import permanent_imports
 
@@ -21,6 +23,7 @@ with permanent_imports():
     from node.chain.engine import Engine
     from node.chain.execution.evm import MISSING_STATE, Evm, InvalidPayloadError
     from node.chain.execution.genesis import ChainSpec, ContractSet
+    from node.chain.execution.held_rows import HeldRows
     from node.chain.old_blocks import history_verbs
     from node.chain.pruning import ChainPruner
     from node.runtime.worker_frames import READY, VerbFault, WorkerCall, WorkerReply
@@ -35,11 +38,18 @@ with permanent_imports():
     from pipeline.child_messages import READ_BYTES, dump_message, take_message
     from pipeline.programs import enter
 
+CATCHING_UP: Final = frozenset({"judge_old", "follow", "known", "accounts", "call", "calls", "between"})
+"""The requests that leave commits in memory. After any other, the daemon may read the database itself."""
+IDLE_S: Final = 2.0
+"""Held commits are written after this long without a request."""
 
-def answer(engine: Engine, call: WorkerCall) -> WorkerReply:
+
+def answer(engine: Engine, held: HeldRows, call: WorkerCall) -> WorkerReply:
     """Handle a request from the daemon and return the response."""
     number, verb, arguments = call
     try:
+        if verb not in CATCHING_UP:
+            held.release()
         return WorkerReply(number, VerbFault.NONE, engine.verbs[verb](*arguments))
     except InvalidPayloadError as error:
         return WorkerReply(number, VerbFault.INVALID, str(error))
@@ -52,18 +62,27 @@ def answer(engine: Engine, call: WorkerCall) -> WorkerReply:
         return WorkerReply(number, VerbFault.DISK, str(error))
 
 
-def serve(connection: socket.socket, engine: Engine, pruning: ChainPruner) -> None:
+def serve(connection: socket.socket, engine: Engine, held: HeldRows, pruning: ChainPruner) -> None:
     """Serve requests until the socket closes, pruning while idle."""
     connection.sendall(dump_message(READY, is_binary=True))
     unread = bytearray()
     while True:
         while not unread and (pause_s := pruning.pause_s) is not None and not select([connection], [], [], pause_s)[0]:
             pruning.work()
+        if held.is_holding and not select([connection], [], [], IDLE_S)[0]:
+            with suppress(OSError):  # the next request that needs them on disk reports it
+                held.release()
         if not (data := connection.recv(READ_BYTES)):
             return
         unread += data
         while call := take_message(unread, [WorkerCall], is_binary=True):
-            connection.sendall(dump_message(answer(engine, call), is_binary=True))
+            connection.sendall(dump_message(answer(engine, held, call), is_binary=True))
+
+
+def _validate_old(engine: Engine, held: HeldRows, pruning: ChainPruner, *arguments: Any) -> None:
+    if pruning.pause_s is None:  # the pruner reads the database itself
+        held.hold()
+    engine.verbs["judge"](*arguments)
 
 
 def _stop_at_damage(connection: socket.socket, error: DatabaseDamagedError) -> NoReturn:
@@ -86,12 +105,14 @@ def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contrac
         recording_crashes(path),
         open_rows(path) as rows,
     ):
-        evm = Evm(rows, spec)
+        held = HeldRows(rows)
+        evm = Evm(held, spec)
         pruning = ChainPruner(evm, rows)
         engine = Engine(evm, spec)
         engine.verbs["prune"] = pruning.request
+        engine.verbs["judge_old"] = partial(_validate_old, engine, held, pruning)
         engine.verbs |= history_verbs(evm, rows, pruning)
-        serve(connection, engine, pruning)
+        serve(connection, engine, held, pruning)
 
 
 if __name__ == "__main__":

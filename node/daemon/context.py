@@ -214,6 +214,7 @@ class DaemonContext:
             return None
         executor = Executor(self.opened.home.chain, chain_law_of(self.terms))
         executor.on_full = lambda why: self.log.error("disk.full", reason=why, mend="free some disk space")
+        executor.now_ms = self.host.clock.now
         keys = self.opened.secrets
         participant = self.peer.agreement.participant
         return Chain(self.host, participant, executor, keys.account_key, self.log, self.opened.home.path, keys.former)

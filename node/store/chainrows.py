@@ -118,6 +118,7 @@ class LmdbRows:
         if self._env.info()["last_txnid"] % SWEEP == 0:
             self._env.reader_check()  # a killed reader pins every page freed since
         _write(self._env, given, self._options)
+        self._residency.touched(len(given))
         if self._next is not None:
             self._since.update(given)
 

@@ -71,6 +71,12 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument("--minutes", type=_count, metavar="N", help="club, member: measured time (default: 60)")
     parser.add_argument("--blocks", type=_count, metavar="N", help="join: minting blocks (default: 20000)")
     parser.add_argument(
+        "--checkpoint-mb",
+        type=_count,
+        metavar="N",
+        help="join: a short chain with N MB of synthetic accounts, without a replay (920 is ten years)",
+    )
+    parser.add_argument(
         "--only",
         nargs="+",
         metavar="PRODUCT",

@@ -272,7 +272,9 @@ def test_snapshot_of_other_epoch_or_network_is_rejected(source: SyncSource) -> N
     wordy = rehashed(encode([body[0], [*body[1], body[1][0]], *body[2:]]))  # the same state with a redundant registry
     with pytest.raises(MalformedError, match="not canonically encoded"):
         accept(source.spec, [late[0], wordy, *late[2:]], verify)
-    assert accept(source.spec, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
+    remaining = iter([*late, b"the execution layer's"])
+    accept(source.spec, remaining, verify)
+    assert [*remaining] == [b"the execution layer's"]
     proof = read_proof(late[0])
     with pytest.raises(InvalidProofError):
         accept(source.spec, [pack(replace(proof, headers=proof.headers[1:])), *late[1:]], verify)

@@ -20,6 +20,7 @@ from consensus.signing import EraKeys
 from node.chain.contract_calls import mint
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
+from node.chain.execution.index import SIZE
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
 from node.chain.follower import MINT_FEE_WEI
@@ -35,6 +36,7 @@ from node.store.chainrows import MAP_BYTES, LmdbRows
 from node.transport.setup import own_address
 from pipeline.clock import wall_ms
 from tests.consensus.worlds import key
+from tests.node.chain.large_state import aged_evm
 from tests.reservations import free_port
 from tests.system.homes import Homes, typed
 
@@ -83,16 +85,19 @@ class OldNetwork(Homes):
         await typed(self.path(number), "network", "join", str(self.folder / "file"))
         return Home(self.path(number))
 
-    async def write_chain(self, number, *, slots=None, history=0, replayable_from=1):
+    async def write_chain(self, number, *, slots=None, history=0, replayable_from=1, state_bytes=0):
         """Give a node the chain, and return its founder. Each `history` is signed with other era keys.
 
         Blocks below `replayable_from` lack their signatures, as if the node had fetched them after a checkpoint.
+        The token starts with `state_bytes` of synthetic storage, so that such a chain cannot be replayed.
         """
         home = Home(self.path(number))
         home.chain.mkdir(mode=0o700, exist_ok=True)
         with closing(LmdbRows(home.chain, {"map_size": MAP_BYTES, "mode": 0o600, "sync": False})) as rows:
-            founder = Founder(self.terms, rows, history)
+            founder = Founder(self.terms, rows, history, state_bytes)
             await trio.to_thread.run_sync(partial(founder.run, slots or self.slots))
+            if state_bytes:  # as if it had just been pruned
+                rows.commit([(SIZE, rows.size().to_bytes(8, "big"))])
         for name in map(founder.participant.finalised.past.at, range(1, replayable_from)):
             founder.rows["blocks", (name,)] = without_signatures(read_block(founder.participant.block(name)))
         home.store.mkdir(mode=0o700, exist_ok=True)
@@ -111,7 +116,7 @@ class OldNetwork(Homes):
 class Founder:
     """The voter's consensus and execution, on a virtual clock."""
 
-    def __init__(self, terms, chain_rows, history):
+    def __init__(self, terms, chain_rows, history, state_bytes=0):
         keys = {FOUNDER.public: EraKeys(FOUNDER, FOUNDER.secret[:32])}
 
         def new_keys(era):
@@ -120,14 +125,15 @@ class Founder:
 
         self.rows, self._timers, self.minted = {}, {}, 0
         self._spec = chain_law_of(terms)
-        self._verbs = Engine(Evm(chain_rows, self._spec), self._spec).verbs
+        evm = aged_evm(chain_rows, self._spec, state_bytes) if state_bytes else Evm(chain_rows, self._spec)
+        self._verbs = Engine(evm, self._spec).verbs
         own = LocalKeys(FOUNDER.public, FOUNDER, keys.get, new_keys, address_of(ACCOUNT_KEY))
         self._now = calendar_of(terms).began
         self.participant = ConsensusParticipant(*rules_of(law_of(terms)), self._now, own, self.rows)
 
     @property
     def final(self):
-        return last_final(self.participant.spec, self.participant.finalised, self.participant.tree)
+        return last_final(self.participant.finalised)
 
     def run(self, slots):
         self._perform(self.participant.start(self._now))

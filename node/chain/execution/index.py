@@ -19,6 +19,8 @@ from node.chain.execution.genesis import ADDRESSES
 HEAD: Final = b"head"
 ACCOUNTS: Final = b"accounts"
 HISTORY: Final = b"history"
+SIZE: Final = b"size"
+"""The key that stores the database size after the last pruning or checkpoint."""
 _LOCATION_BYTES: Final = 36
 
 

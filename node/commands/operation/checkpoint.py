@@ -1,6 +1,7 @@
 """The `checkpoint` commands: start a new node from a finalised checkpoint, verified from the genesis."""
 
 import argparse
+from functools import cache
 from pathlib import Path
 
 from consensus.history.checkpoint_sync import (
@@ -22,16 +23,29 @@ from node.joining.checkpoint import (
     require_network,
     save_checkpoint,
 )
+from node.joining.sync.install import Report
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.onchain.voter_list import format_voter_list
 from node.text.console import Console, shell_word, size
 
 
+def _progress(console: Console) -> Report:
+    """Return a function that shows the progress of each stage on a terminal."""
+    line_of = cache(console.progress)
+
+    def report(stage: str, done: int, total: int) -> None:
+        line = line_of(stage)
+        line.total = total
+        line.update(done)
+
+    return report
+
+
 def save(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write this node's newest finalised checkpoint to a file. This also works while the daemon is running."""
     try:
-        saved = save_checkpoint(home, Path(args.file) if args.file else None)
+        saved = save_checkpoint(home, Path(args.file) if args.file else None, _progress(console))
     except NoCheckpointError as error:
         raise UnavailableError(f"{error.cause}: {finality_obstacle(home) or error.advice}") from error
     console.say(
@@ -44,7 +58,7 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a checkpoint file from the genesis, and print what it proves."""
     terms = require_network(home) if args.network is None else load(Path(args.network))[1]
-    checked = read_checkpoint(terms, Path(args.file))
+    checked = read_checkpoint(terms, Path(args.file), _progress(console))
     if args.voters_out is not None:
         _write_voters(checked.checkpoint, terms, args.voters_out)
         console.say(
@@ -68,7 +82,7 @@ def _write_voters(offered: VerifiedCheckpoint, terms: NetworkTerms, out: str) ->
 
 def load_file(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Make this node start from a checkpoint file. Its keys and sessions are kept."""
-    loaded = load_checkpoint(home, Path(args.file))
+    loaded = load_checkpoint(home, Path(args.file), _progress(console))
     when = epoch_formatter(loaded.source.terms)(loaded.source.checkpoint.point.hour)
     if loaded.is_start:
         console.say(

@@ -3,8 +3,6 @@
 HOME/sync/download/DIGEST holds what has arrived. Any peer with the same file can continue it, also after a restart.
 """
 
-import errno
-import os
 import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -17,7 +15,7 @@ from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import NodeId
 from consensus.records import pack
 from node.home.data_directory import Home
-from node.joining.sync.install import WorkerOutcome, run_worker
+from node.joining.sync.install import DISK_PER_BYTE, WorkerOutcome, require_space, run_worker
 from node.joining.sync.protocol import (
     PIECE_BYTES,
     CheckpointOffer,
@@ -28,12 +26,10 @@ from node.joining.sync.protocol import (
     ask_peer,
 )
 from node.net.swarm import Swarm
-from node.store.compaction import has_space
+from node.store.compaction import SPARE_BYTES
 
 LINKED_BLOCKS: Final = 1 << 16
 """Beyond this distance, an earlier block whose voters are known is linked through them instead of through headers."""
-_ROOM: Final = 4
-"""The disk space for a file and for its unpacked rows, in multiples of its size."""
 
 
 def download_path(home: Home, offer: CheckpointOffer) -> Path:
@@ -54,10 +50,10 @@ async def download(
     path = download_path(home, offer)
     if not path.exists():
         discard_download(home)
-        if not has_space(home.path, _ROOM * offer.size):
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        home.sync.mkdir(mode=0o700, exist_ok=True)
-        path.parent.mkdir(mode=0o700)
+    missing = offer.size - (path.stat().st_size if path.exists() else 0)
+    require_space(home.path, missing + DISK_PER_BYTE * offer.size + SPARE_BYTES)
+    home.sync.mkdir(mode=0o700, exist_ok=True)
+    path.parent.mkdir(mode=0o700, exist_ok=True)
     async with await trio.open_file(path, "ab") as file:
         while (offset := await file.tell()) < offer.size:
             on_progress(offset)
@@ -70,7 +66,12 @@ async def download(
 
 
 async def verify_download(
-    home: Home, swarm: Swarm, peers: Sequence[NodeId], offer: CheckpointOffer, trusted: Sequence[TrustedBlock]
+    home: Home,
+    swarm: Swarm,
+    peers: Sequence[NodeId],
+    offer: CheckpointOffer,
+    trusted: Sequence[TrustedBlock],
+    on_progress: Callable[[int], None] = lambda _percent: None,
 ) -> tuple[WorkerOutcome, str]:
     """Verify a complete file from the genesis and against each trusted block. Raises OSError."""
     path = download_path(home, offer)
@@ -80,7 +81,14 @@ async def verify_download(
         await _fetch_headers(
             swarm, peers if upper - lower <= limit else (), lower, upper, path.with_suffix(f".{number}")
         )
-    output = await run_worker("verify", home, path, offer.height, *(pack(block).hex() for block in trusted))
+    output = await run_worker(
+        "verify",
+        home,
+        path,
+        offer.height,
+        *(pack(block).hex() for block in trusted),
+        report=lambda _stage, done, total: on_progress(100 * done // total),
+    )
     return (WorkerOutcome.DONE, "") if isinstance(output, bytes) else (WorkerOutcome(output.code), output.error)
 
 

@@ -63,19 +63,17 @@ class SyncServer:
         self._transfers = trio.CapacityLimiter(TRANSFERS_MAX)
         self._next_send = -math.inf
         self._last_piece = -math.inf
+        self._is_unfinished = False
+        """Whether the last download stopped before the end of the file, as when its laptop sleeps."""
         self._offer: CheckpointOffer | None = None
         self._next_attempt = -math.inf
         self._wanted = trio.Event()
         self._prepared = trio.Event()
-        self._position: TrustedBlock | None = None
         self._failures = FailureStreak(home.path, "checkpoint.offer")
 
     def position(self) -> TrustedBlock:
         """Return this node's last final block."""
-        participant = self._participant
-        if self._position is None or self._position.epoch != participant.final.hour:
-            self._position = last_final(participant.spec, participant.finalised, participant.tree)
-        return self._position
+        return last_final(self._participant.finalised)
 
     async def run(self) -> None:
         """Keep a checkpoint file while peers ask for one. A failed attempt is repeated without a further request."""
@@ -100,7 +98,7 @@ class SyncServer:
             return False
         if self._store.peek(PROOF, (LAST,)) is None:
             return self._offer is None and self._home.offered_checkpoint.exists()
-        is_in_use = trio.current_time() < self._last_piece + self._epoch_s
+        is_in_use = self._is_unfinished or trio.current_time() < self._last_piece + self._epoch_s
         return self._offer is None or snapshot.hour > self._offer.epoch + (4 * SNAPSHOT_EPOCHS if is_in_use else 0)
 
     async def _prepare(self) -> None:
@@ -109,6 +107,7 @@ class SyncServer:
         output = await run_worker("save", self._home, self._home.offered_checkpoint)
         if isinstance(output, bytes):
             self._offer = unpack(CheckpointOffer, output)
+            self._is_unfinished = False
             self._failures.reset()
         else:
             self._log.warning("checkpoint.unavailable", reason=output.error)
@@ -150,6 +149,7 @@ class SyncServer:
         if self._offer is None or self._offer.digest != digest or not 0 <= offset < self._offer.size:
             return b""
         self._last_piece = trio.current_time()
+        self._is_unfinished = offset + PIECE_BYTES < self._offer.size
         try:
             with self._home.offered_checkpoint.open("rb") as file:
                 file.seek(offset)

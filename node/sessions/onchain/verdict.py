@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from consensus.encoding import MalformedError
-from consensus.history.checkpoint_sync import VerifiedCheckpoint, accept, split
+from consensus.history.checkpoint_sync import VerifiedCheckpoint, accept, read_sections
 from consensus.history.proof import InvalidProofError, TrustPoint, checkpoint_trust, genesis_trust
 from consensus.history.trusted_voters import is_shortened, start_at_trusted
 from consensus.ids import Digest, Network, SessionId
@@ -274,10 +274,13 @@ def _start(
 
 
 def _verify_checkpoint(terms: NetworkTerms, checkpoint: str | Path) -> VerifiedCheckpoint:
-    with open_input(checkpoint, "checkpoint") as file:
-        data = file.read()
     try:
-        return accept(law_of(terms), split(data), verify_as_is)
+        with open_input(checkpoint, "checkpoint") as file:
+            parts = read_sections(file.read)
+            offered = accept(law_of(terms), parts, verify_as_is)
+            for _ in parts:  # the accounts are not needed, but a truncated file is refused
+                pass
+            return offered
     except (MalformedError, InvalidProofError) as error:
         raise UsageError(f"{checkpoint} is not a valid checkpoint of {terms.genesis.name}: {error}") from error
 
