@@ -206,11 +206,12 @@ def test_absent_or_unresponsive_daemon_is_reported(
 
 def test_degraded_tor_is_reported_with_the_daemons_reason(home: Path, listening: Callable[[Path, bytes], None]) -> None:
     tor = {"state": "degraded", "reason": "this machine's clock is 9000 s off"}
-    status = {"result": {"tor": tor, "peers": ["ab" * 32]}}
+    status = {"result": {"tor": tor, "peers": ["ab" * 32], "pending": ["store.replicas_gb"]}}  # for both calls
     listening(home / "control", json.dumps(status).encode() + b"\n")
-    finding, other = examination.check_daemon(Home(home))
+    finding, other, waiting = examination.check_daemon(Home(home))
     assert (finding.code, "9000 s off" in finding.mend) == ("tor.degraded", True)
     assert other.code == "daemon.outdated", "this status names no release"
+    assert (waiting.code, "store.replicas_gb" in waiting.mend) == ("daemon.settings", True)
 
 
 LEAKING = """

@@ -187,6 +187,13 @@ def test_a_volunteer_reads_about_storage(machine: Machine, monkeypatch: pytest.M
     for code in ("replicas.disk", "peers.none", "tor.down", "upgrade.missed", "identity.twice"):
         assert verdict("finality.single", code).sentence == advice_for(code).sentence
     assert [verdict(leaving=True).code, verdict(excluded=True).code] == ["leaving", "excluded"]
+    waits = [[], [{"needs_action": False}], [{"needs_action": True, "message": "the disk is missing"}]]
+    done, waiting, stuck = (verdict(leaving=True, departure_waits=each) for each in waits)
+    assert ("You can switch it off" in done.sentence, "is leaving" in waiting.sentence) == (True, True)
+    assert (stuck.level, stuck.details) == ("problem", "the disk is missing")
+    behind = {"finality": {"own_problem": {"percent": 25}}}
+    assert verdict("chain.behind", chain=behind).sentence == "Catching up with the network: 25 percent done."
+    assert verdict("chain.behind").sentence == advice_for("chain.behind").sentence
     assert verdict(supervised=False).code == "unattended"
 
     page = home_page(machine)
