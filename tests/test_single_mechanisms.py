@@ -1,4 +1,4 @@
-"""House rules: one way to start, enter and talk to a Python process, to hand over keys, to back off and to wait long."""
+"""House rules: one way to start, enter and talk to a Python process, hand over keys, back off and wait long."""
 
 import re
 from pathlib import Path

@@ -169,7 +169,7 @@ def send_payouts(home, work, monkeypatch):
 
 
 def publish_index(home, work, _monkeypatch):
-    annotations = Mock(pending_bodies=AsyncMock(return_value=[]), **{"stirred.wait": partial(trio.sleep, 60)})
+    annotations = Mock(pending_bodies=AsyncMock(return_value=[]), stirred=trio.Event())
     store = Mock(**{"peek.return_value": None})
     return IndexSync(b"", Mock(), store, Mock(renew=work), annotations, Mock(), LOG, home.path)._publish_edits
 

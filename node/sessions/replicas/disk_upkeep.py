@@ -55,7 +55,7 @@ class DiskUpkeep:
         self._interval_s = interval_s
         # A pause outlasts a restart. Its cause is left empty, so that this daemon logs it too.
         self._problem = "" if DISK_FAILURE in load_failures(disk.home.path) else None
-        self._next_comparison = Countdown(0)
+        self._next_comparison: Countdown | None = None
         self._move_due = 0.0
         self._move_delays = RetryDelays(interval_s, COMPARISON_INTERVAL_S)
         self._configured: str | None = None
@@ -75,7 +75,7 @@ class DiskUpkeep:
         """Move the replicas and compare them with the records whenever that is due, until cancelled."""
         while True:
             await self.move()
-            if not self._files.is_paused and not self._next_comparison.left_s():
+            if not self._files.is_paused and (self._next_comparison is None or not self._next_comparison.left_s()):
                 self._next_comparison = Countdown(COMPARISON_INTERVAL_S)
                 await self.compare()
             await trio.sleep(self._interval_s)
@@ -102,7 +102,7 @@ class DiskUpkeep:
         self._problem = problem
 
     def _resume(self) -> None:
-        self._next_comparison = Countdown(0)
+        self._next_comparison = None
         self.on_resumed()
 
     async def _retry_deletions(self) -> bool:
@@ -168,7 +168,7 @@ class DiskUpkeep:
                         if self._is_unrecorded(root):
                             outcomes[await self._compare_file(root, kinds)] += 1
         except OSError:
-            self._next_comparison = Countdown(0)
+            self._next_comparison = None
         if outcomes["rebuilt"] or outcomes["unknown"]:
             self._log.warning("replicas.unrecorded", rebuilt=outcomes["rebuilt"], unknown=outcomes["unknown"])
 
