@@ -150,8 +150,9 @@ class ConsensusParticipant:
 
     def start(self, now: Millis) -> list[ConsensusAction]:
         """Schedule the next slot. Call this once, before any other method but `load`, which is otherwise run here."""
-        for _ in self.load(now) if self._loaded is None else ():
-            pass
+        if self._loaded is None:
+            for _ in self.load(now):
+                pass
         self._slot = self.slot_at(now)
         kept = [one for one in (self._loaded or []) + self._follow(self._slot) if isinstance(one, Keep)]
         self._epoch = self._slot // self.params.hour_slots  # blocks stored before the clock was set back may be later

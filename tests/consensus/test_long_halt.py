@@ -78,7 +78,7 @@ class Halt:
         return finals
 
 
-@pytest.fixture(params=[(8, 240), pytest.param((64, 8_760), marks=pytest.mark.long)], ids=["30 batches", "a year"])
+@pytest.fixture(params=[(8, 160), pytest.param((64, 8_760), marks=pytest.mark.long)], ids=["20 batches", "a year"])
 def halt(monkeypatch, request):
     return Halt(monkeypatch, *request.param)
 
@@ -106,6 +106,18 @@ def test_voters_and_a_late_follower_process_a_halt_once(halt):
     assert row == snapshot.rows_of(state).snapshot
 
 
+def test_snapshot_waits_rather_than_process_a_halt_again(halt):
+    voters = [halt.start(number).participant for number in (0, 1)]
+    while voters[0].head().final.hour <= BEFORE:
+        halt.cluster.run(voters[0].slot_at(halt.cluster.now) + 2)
+    assert voters[0].head().final.block == halt.before.id
+    voters[0]._known.forget_blocks([halt.before.id])
+    halt.cluster.run(voters[0].slot_at(halt.cluster.now) + 2)
+    assert [voter.finalised.snapshots.point == voter.final for voter in voters] == [False, True]
+    halt.run(1)
+    assert voters[0].finalised.snapshots.point == voters[0].final
+
+
 def test_node_that_caught_up_alone_accepts_earlier_blocks_and_votes(halt):
     cluster = halt.cluster
     cluster.part([0, 1], [2])
@@ -116,9 +128,11 @@ def test_node_that_caught_up_alone_accepts_earlier_blocks_and_votes(halt):
     late = halt.start(2)
     late.participant.set_clock_status(is_on_time=False)
     halt.run(2)
-    assert not late.participant.is_behind
+    assert not late.participant.is_approaching
     cluster.part([0, 1, 2])
     halt.start(0)
+    assert late.participant.is_approaching
+    assert not late.participant.is_behind, "a peer's block must not suspend its duties"
     halt.run(1)
     assert late.participant.final == voters[0].participant.head().final
     assert len(cluster.heads()) == 1

@@ -132,7 +132,7 @@ class ChainSyncer:
         self._log_progress(*progress.estimate(step.goal, start=step.since))
 
     def _log_progress(self, percent: int, left_s: int | None) -> None:
-        if left_s is not None and trio.current_time() >= self._next_log:
+        if left_s and trio.current_time() >= self._next_log:
             self._next_log = trio.current_time() + LOG_PROGRESS_S
             self._log.info("chain.catching_up", percent=percent, left_s=left_s)
 
