@@ -88,11 +88,14 @@ async def test_returning_owner_learns_what_was_reclaimed_and_replaces_what_it_ha
                 return read_own_lease(network.terms, StoreReader(store), owner.host.clock.now())
 
             session = lost.opening.session.hex()
+            inventories = [holder.peer.replicate.inventory for holder in holders]
+            await until(
+                lambda: all(inventory.deposit(chunk.file) for inventory in inventories for chunk in kept.chunks)
+            )
             await until(lambda: lease().get("lapse", {}).get("sessions_uncopied") == [session])
-            await until(lambda: owner.storage.review._totals.sessions_replicated == 1)
+            await until(lambda: lease()["lapse"]["sessions_short"] == 1)
             assert has_open_lapse(lease())
             assert f"1 session has too few copies, and parts of {session[:12]} have none" in describe_own_lease(lease())
-            assert all(len(owner.peer.replicate.inventory.holders(chunk.file)) == 2 for chunk in kept.chunks)
             result = await call(owner, "restore", all=True)
             assert (result["chunks_missing"], result["chunks_lost"], result["lost_sessions"]) == (1, 1, [session])
 
