@@ -197,7 +197,7 @@ async def review_update(request: Request, ask: DaemonClientDep) -> Response:
 async def update_from_form(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Install the network file that the page showed. It needs a TOTP code, because a file can change the payouts."""
     update = await ask.run_in_thread(install_update, sent["fingerprint"])
-    add_log_details(request, sequence=update.revision.terms.sequence)
+    add_log_details(request, sequence=str(update.revision.terms.sequence))
     await ask(RELOAD_NETWORK)
     return restart_page(request, "/network", is_revised=True)
 

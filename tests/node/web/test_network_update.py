@@ -1,4 +1,4 @@
-"""The page that installs the network file which the daemon has fetched."""
+"""The pages that install the network file which the daemon has fetched, and that admit without a vote."""
 
 import re
 from dataclasses import replace
@@ -57,6 +57,21 @@ async def test_only_the_reviewed_file_is_installed_and_only_by_an_operator(ann: 
     assert LogFiles(ann.home.admin_log).last()["action"] == "network update"
     await signed_in(ann.client, ann.accounts, "reviewer")
     assert (await ann.client.get(PAGE)).status_code == 403
+
+
+async def test_voter_keeps_its_share_and_loses_its_vote(ann: Operator) -> None:
+    nodes = [str(number) * 64 for number in range(3)]
+    rows = [{"node": node, "role": "voter", "admitted": True, "admit": [], "dismiss": []} for node in nodes]
+
+    async def members(_request: object) -> dict[str, object]:
+        return {"node": nodes[0], "finality": {"rules": 3, "is_voter": True, "quorum": 2}, "members": rows}
+
+    ann.node.control.add("members", members)
+    ann.node.control.add("endorse", ann.node.take)
+    review = await ann.client.get("/settings/network/voters", params={"do": "admit-no-vote", "node": nodes[1]})
+    assert "1 of 3 before this change, and 0 of 2 after it" in review.text
+    assert (await ann.post("/settings/network/voters", {"do": "admit-no-vote", "nodes": nodes[1]}))[0] == 303
+    assert ann.node.asked == [{"node": nodes[1], "admit": True, "no_vote": True}]
 
 
 def test_review_shows_new_payout_accounts_and_the_date_of_new_rules() -> None:
