@@ -68,10 +68,8 @@ def _report_pool_left(context: DaemonContext, fact: PoolLeft) -> None:
 
 
 def _report_reclaimed(context: DaemonContext, fact: ReplicaReclaimed) -> None:
-    reason = "its owner's lease has lapsed, and the space is needed"
-    context.log.info(
-        "replica.reclaimed", owner=fact.owner, chunk=fact.chunk, copies_left=fact.copies - 1, reason=reason
-    )
+    cause = "its owner's lease has lapsed, and the space is needed"
+    context.log.info("replica.reclaimed", owner=fact.owner, chunk=fact.chunk, copies_left=fact.copies - 1, cause=cause)
 
 
 def _report_silence(context: DaemonContext, fact: Silent) -> None:
