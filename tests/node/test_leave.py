@@ -1,6 +1,7 @@
 """The output of `leave` while replicas are transferred to other nodes, and when no node accepts them."""
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -74,6 +75,15 @@ def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
     assert said in output
     assert "--stay" in words or "the only replica of 1 chunk" in output
     assert " 0 chunks" not in output
+
+
+def test_finished_leave_warns_of_the_lease(monkeypatch, capsys):
+    terms = SimpleNamespace(genesis=SimpleNamespace(name="club"))
+    monkeypatch.setattr("node.commands.operation.leave.set_leaving", lambda *_, **__: DONE)
+    monkeypatch.setattr("node.commands.operation.leave.joined_network", lambda _: terms)
+    monkeypatch.setattr("node.sessions.storage.own_lease.describe_lease", lambda _: "2 years")
+    assert main(["leave"]) == 0
+    assert "may remove your replicas 2 years after" in capsys.readouterr().out
 
 
 EMPTY = DONE | {"done": False}

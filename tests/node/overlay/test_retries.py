@@ -160,7 +160,7 @@ def test_holder_that_sleeps_during_a_transfer_is_replaced_within_two_minutes():
     assert club.seconds_until(lambda: counted(club, [chunk]) == {3}) <= 120 + 30
 
 
-@pytest.mark.parametrize("sleeper", [OWNER, HOLDER])
+@pytest.mark.parametrize("sleeper", [OWNER, HOLDER], ids=["owner", "holder"])
 def test_transfer_continues_within_a_minute_of_waking(sleeper):
     club = Club(2)
     club.fetch_ms = 20_000
