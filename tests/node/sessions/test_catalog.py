@@ -276,7 +276,8 @@ async def test_idle_log_is_renewed(tmp_path):
         before, expiry = await owner.index.bodies(), owner.peer.logs.index.chain(NodeId(owner.me))[0].expiry
         owner.index._host = later = ClockAheadHost(owner.host, index_log.LIFE_MS * 2 // 3)
         await owner.index.renew()
-        assert later.expiries == [pytest.approx(expiry + later.by, abs=300_000)]
+        # This host stores nothing, so the daemon's own task renews the log too if an edit wakes it meanwhile.
+        assert later.expiries[0] == pytest.approx(expiry + later.by, abs=300_000)
         assert next(body for body in before if body[:1] == b"\x01") in index_log.expand_snapshot(later.body)
 
 
