@@ -138,7 +138,8 @@ def test_node_that_caught_up_alone_accepts_earlier_blocks_and_votes(halt):
     assert len(cluster.heads()) == 1
 
 
-def test_lone_voter_pages_its_blocks_restarts_and_hears_a_stale_vote(halt, monkeypatch):
+def test_lone_voter_pages_its_blocks_restarts_and_hears_a_stale_vote(monkeypatch):
+    halt = Halt(monkeypatch, 8, 160)
     monkeypatch.setattr(paged_tree, "RECENT_BLOCKS", 4)
     monkeypatch.setattr(paged_tree, "PAGE_BLOCKS", 8)
     cluster = halt.cluster
@@ -148,7 +149,7 @@ def test_lone_voter_pages_its_blocks_restarts_and_hears_a_stale_vote(halt, monke
     cluster.stop(0)
     restarted = halt.start(0)
     assert restarted.participant.head().id == lone.head().id
-    halt.run(4 * halt.batch if halt.batch < 10 else 1)
+    halt.run(4 * halt.batch)
 
     cluster.part([0], [1], [2])
     stale = halt.start(1)
