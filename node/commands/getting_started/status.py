@@ -171,7 +171,8 @@ def _network_details(status: RunningStatus, when: EpochFormatter) -> Iterator[st
     yield f"directory  {format_count(status['directory'], 'node')}, {status['holders']} of them offering storage"
     if (chain := status["chain"]) is not None:
         yield from _chain_details(chain, when)
-        if (finality := chain.get("finality")) is not None and not finality.get("own_problem"):
+        finality: FinalityStatus | None = chain.get("finality")
+        if finality is not None and not finality.get("own_problem"):
             notes = _voter_notes(finality, is_isolated=False)
             yield from _labelled("finality", (line for line in describe_finality(finality) if line not in notes))
     if (account := status.get("account")) is not None:
@@ -182,7 +183,8 @@ def _network_details(status: RunningStatus, when: EpochFormatter) -> Iterator[st
     yield f"traffic    {size(status['bytes_in'])} in, {size(status['bytes_out'])} out on open connections"
     if "traffic" in status:  # a daemon that was started before an update does not report this
         yield from traffic_lines(status["traffic"])
-    if (index := status.get("index")) is not None and index["pages"]:
+    index: IndexSummary | None = status.get("index")
+    if index is not None and index["pages"]:
         yield (
             f"index      {format_count(index['pages'], 'page')} ({size(index['bytes'])}), "
             f"{index['copies']} of {index['copies_wanted']} copies"
