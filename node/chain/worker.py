@@ -38,7 +38,7 @@ with permanent_imports():
     from pipeline.child_messages import READ_BYTES, dump_message, take_message
     from pipeline.programs import enter
 
-CATCHING_UP: Final = frozenset({"judge_old", "follow", "known", "accounts", "call", "calls", "between"})
+CATCHING_UP: Final = frozenset({"judge_old", "follow", "known", "accounts", "call", "calls", "between", "places"})
 """The requests that leave commits in memory. After any other, the daemon may read the database itself."""
 IDLE_S: Final = 2.0
 """Held commits are written after this long without a request."""
@@ -50,7 +50,10 @@ def answer(engine: Engine, held: HeldRows, call: WorkerCall) -> WorkerReply:
     try:
         if verb not in CATCHING_UP:
             held.release()
-        return WorkerReply(number, VerbFault.NONE, engine.verbs[verb](*arguments))
+        result = engine.verbs[verb](*arguments)
+        if verb == "places" and any(result):  # the evidence for these transactions is read from the database
+            held.release()
+        return WorkerReply(number, VerbFault.NONE, result)
     except InvalidPayloadError as error:
         return WorkerReply(number, VerbFault.INVALID, str(error))
     except MISSING_STATE:

@@ -75,11 +75,18 @@ async def test_old_blocks_are_held_until_another_request_a_recent_block_or_pruni
     async def stored_after(number):
         await executor.validate(*blocks[number - 1])
         await executor.follow(blocks[number - 1][1])
+        await executor.locations([bytes(32)])  # as the outbox does
         return sum(name in rows.rows for _, name, _ in blocks)
 
     assert [await stored_after(1), await stored_after(2)] == [0, 0]
-    await executor.locations([])
+    await executor.receipts(blocks[0][1])
     pruner.pause_s = 0.02
     assert await stored_after(3) == 3
     pruner.pause_s = None
     assert [await stored_after(4), await stored_after(5)] == [3, 5]
+
+
+def test_block_is_stored_before_its_transaction_is_reported():
+    held, engine = Mock(), Mock(verbs={"places": lambda: [None, [named(1), 1, 0, True]]})
+    worker.answer(engine, held, (1, "places", []))
+    held.release.assert_called_once()
