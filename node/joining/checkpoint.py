@@ -104,7 +104,7 @@ def save_checkpoint(home: Home, out: Path | None = None, report: Report = ignore
             "no finalised checkpoint is available at the moment",
             "try again in an epoch or two (an epoch is one hour on mainnet). The node replaces its checkpoint "
             "every six epochs and cannot save the new one until it is final; on a new network, the first takes "
-            "longer. `lucid-node status` shows how far the chain is final",
+            "longer. `lucid-node status --verbose` shows how far the chain is final",
         )
     offered = _verify_own(terms, parts)
     out = out or Path(f"{terms.genesis.name}-{offered.point.hour}.checkpoint")

@@ -29,8 +29,9 @@ class RowSpool:
 
     def __init__(self, folder: Path | None) -> None:
         self._filter = memoryview(mmap.mmap(-1, FILTER_BYTES, mmap.MAP_PRIVATE)).cast("Q")
+        directory = None if folder is None else str(folder)
         self._keys, self._values = (
-            [SpooledTemporaryFile(BUFFER_BYTES, dir=folder) for _ in range(256)]  # noqa: SIM115 - see `close`
+            [SpooledTemporaryFile(BUFFER_BYTES, dir=directory) for _ in range(256)]  # noqa: SIM115 - see `close`
             for _ in range(2)
         )
         self.size = 0
