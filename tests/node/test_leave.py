@@ -8,9 +8,9 @@ import pytest
 
 from node.cli import main
 from node.control.client import NoDaemonError
+from node.health.departure import departure_waits
 from node.joining import leaving
 from node.overlay.replicas.excess import HandoverConditions, HandoverState
-from node.volunteering.departure import departure_waits
 
 pytestmark = pytest.mark.component
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO
+from node.health.departure import waits_of
 from node.health.finality import describe_tolerance
 from node.home.data_directory import Home
 from node.joining.leaving import is_refused, set_leaving, wait_for_handover
@@ -24,10 +25,10 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
     for line in _at_stake(result):
         console.say(line)
-    if not args.no_wait and not result["done"] and not is_refused(result):
+    if not args.no_wait and not result["done"] and not is_refused(result.get("vote")):
         console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
         result = _wait_with_progress(result, home, console)
-    elif not result["done"] and not is_refused(result):
+    elif not result["done"] and not is_refused(result.get("vote")):
         console.say("This node is now leaving, and continues in the background: keep it running.")
         console.say("`lucid-node leave` shows when it can be switched off, and `lucid-node leave --stay` cancels.")
     for line in _verdict(result, home):
@@ -42,14 +43,14 @@ def _wait_with_progress(result: LeaveResult, home: Home, console: Console) -> Le
     shown = set[str]()
 
     def show(now: LeaveResult) -> None:
-        for wait in now["waits"]:
+        for wait in waits_of(now):
             if wait["code"] not in shown:
                 shown.add(wait["code"])
                 console.say(f"Waiting: {wait['message']}.")
         progress.update(max(0, total - now["replica_bytes"]), f"({format_count(now['replicas'], 'replica')} left)")
 
     try:
-        return wait_for_handover(home, result, show)
+        return wait_for_handover(home, result, show, waits_of)
     finally:
         progress.end()
 
@@ -78,11 +79,11 @@ def _at_stake(result: LeaveResult) -> Iterator[str]:
 
 def _waits(result: LeaveResult) -> Iterator[str]:
     """Describe what the node waits for, and the price of not waiting for an obstacle to end."""
-    for wait in result["waits"]:
+    for wait in waits_of(result):
         yield f"Do not switch this node off{'' if wait['needs_action'] else ' yet'}: {wait['message']}."
-    if is_refused(result):
+    if is_refused(result.get("vote")):
         yield "It hands over its replicas meanwhile, and its vote once it can. `lucid-node leave --stay` cancels both."
-    if not result["replicas"] or not any(wait["needs_action"] and wait["code"] != "vote" for wait in result["waits"]):
+    if not result["replicas"] or not any(wait["needs_action"] and wait["code"] != "vote" for wait in waits_of(result)):
         return
     if result["last_copies"]:
         yield (

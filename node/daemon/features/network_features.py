@@ -15,7 +15,8 @@ from node.daemon.onion_api import OnionRotator
 from node.daemon.storage_policy import storage_policy
 from node.daemon.voter_api import VoterApi
 from node.exits import CommandError, reason
-from node.files.failures import reporting_failure
+from node.files.failures import load_failures, reporting_failure
+from node.health.departure import departure_waits
 from node.home.settings_file import SettingsFollower
 from node.joining.revisions import check_storage
 from node.joining.welcome import EXCHANGE_S, MEMBERS_MAX, PROTOCOL, Welcome, request_peer_file, serve_welcome
@@ -23,7 +24,13 @@ from node.net.contacts import MemberContact, read_contacts, with_directory, with
 from node.net.host import load as load_rows
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.adoption import StoredChain
-from node.network_spec.calls import NEWER_NETWORK, NewerNetworkArguments, NewerNetworkResult, VoteHandover
+from node.network_spec.calls import (
+    NEWER_NETWORK,
+    DepartureWait,
+    NewerNetworkArguments,
+    NewerNetworkResult,
+    VoteHandover,
+)
 from node.network_spec.membership import load
 from node.network_spec.network_file import combine, newer, open_terms, with_amendment, write_file
 from node.network_spec.stage_revisions import check_keeps_stages
@@ -31,6 +38,7 @@ from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.runtime.calendar_waits import wait_period
 from node.runtime.nursery import bare_nursery
 from node.sessions.replicas.leave_api import LeaveApi
+from node.sessions.storage.replica_disk import DISK_FAILURE, MOVE_FAILURE
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.tunnels.rendezvous import Rendezvous
 from node.sharing.tunnels.tunnel_api import TunnelApi
@@ -79,6 +87,7 @@ class PresenceFeature:
             self._voters.register(context.control)
         context.offering.is_admitted_only = context.opened.config.admitted_only
         OwnersApi(context.peer.replicate, self._update_policy).register(context.control)
+        context.offering.waits = self._departure_waits
         LeaveApi(context.offering, context.storage.review, self._handover).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
@@ -106,6 +115,15 @@ class PresenceFeature:
             self._policy = policy
             context.host.submit(policy)
         return policy
+
+    def _departure_waits(self) -> list[DepartureWait]:
+        context = self._context
+        if not context.offering.is_leaving:
+            return []
+        vote, failures = self._handover(), load_failures(context.opened.home.path)
+        conditions = context.peer.replicate.inventory.handover_conditions()
+        disk_problem = failures.get(DISK_FAILURE) or failures.get(MOVE_FAILURE)
+        return departure_waits(context.offering.departure(), vote, conditions, disk_problem)
 
     def _handover(self) -> VoteHandover | None:
         self._update_policy()  # the progress of the replicas depends on whether this node is leaving

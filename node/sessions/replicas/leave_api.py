@@ -18,7 +18,6 @@ class LeaveApi:
         self._handover = handover
         self._offering = offering
         self._review = review
-        offering.vote_handover = handover
 
     def register(self, control: ControlServer) -> None:
         control.register(calls.LEAVE, self._leave)

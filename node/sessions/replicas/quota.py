@@ -15,17 +15,14 @@ from typing import Final
 import trio
 
 from consensus.calendar import Timeline
-from node.files.failures import load_failures
 from node.net.host import Host
 from node.net.presence import Presence
-from node.network_spec.calls import DepartureProgress, DepartureWait, VoteHandover
+from node.network_spec.calls import DepartureProgress, DepartureWait
 from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, REASONS, STORAGE_2, Advert
 from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
 from node.runtime.log import EventLog
-from node.sessions.storage.replica_disk import DISK_FAILURE, MOVE_FAILURE
 from node.store.chunks.replicas import ReplicaFiles
-from node.volunteering.departure import departure_waits
 
 POLL_S: Final = 60
 """The interval between checks of the free disk space."""
@@ -71,7 +68,8 @@ class StorageAdvertiser:
         """Whether to ask the storage nodes to copy this owner's replicas only to admitted members."""
         self.addresses: tuple[bytes, ...] = ()
         self.is_leaving = leaving_marker.exists()
-        self.vote_handover: Callable[[], VoteHandover | None] = lambda: None
+        self.waits: Callable[[], list[DepartureWait]] = list
+        """Returns what keeps this node from being switched off: nothing if it is done or stays."""
 
     async def run(self) -> None:
         """Run until cancelled. The host must be running already."""
@@ -114,14 +112,6 @@ class StorageAdvertiser:
             await trio.to_thread.run_sync(self._leaving_marker.touch if for_good else self._leaving_marker.unlink)
             self.is_leaving = for_good
             self._stirred.set()
-
-    def waits(self) -> list[DepartureWait]:
-        """Return what keeps this node from being switched off. The list is empty if it is not leaving."""
-        if not self.is_leaving:
-            return []
-        vote, failures = self.vote_handover(), load_failures(self._leaving_marker.parent)
-        disk_problem = failures.get(DISK_FAILURE) or failures.get(MOVE_FAILURE)
-        return departure_waits(self.departure(), vote, self._inventory.handover_conditions(), disk_problem)
 
     def departure(self) -> DepartureProgress:
         """Return the progress of leaving, and the replicas that would be at risk if this node stopped now."""

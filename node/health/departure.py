@@ -1,20 +1,18 @@
 """What a leaving node waits for, and the remedy. `leave`, `status` and the web UI all show this answer."""
 
 from collections.abc import Iterator
-from typing import Final
 
 from node.health.voter_changes import describe_handover
 from node.home.peer_names import ID_DIGITS
-from node.network_spec.calls import DepartureProgress, DepartureWait, VoteHandover
+from node.joining.leaving import is_refused
+from node.network_spec.calls import DepartureProgress, DepartureWait, LeaveResult, VoteHandover
 from node.overlay.replicas.excess import HandoverConditions, HandoverState
 from node.text.console import format_count
 
-_PROGRESSING: Final = frozenset({"free", "behind", "joining", "resigning", "handing_over"})
 
-
-def is_vote_refused(vote: VoteHandover | None) -> bool:
-    """Return whether the vote cannot be handed over until somebody acts."""
-    return vote is not None and vote["state"] not in _PROGRESSING
+def waits_of(result: LeaveResult) -> list[DepartureWait]:
+    """Return the waits of a daemon's result. For a daemon of an earlier release, derive them from its numbers."""
+    return result.get("waits") or departure_waits(result, result.get("vote"), HandoverConditions(), None)
 
 
 def departure_waits(
@@ -25,7 +23,7 @@ def departure_waits(
         return []
     waits: list[DepartureWait] = []
     if vote is not None and vote["state"] != "free":
-        waits.append({"code": "vote", "needs_action": is_vote_refused(vote), "message": describe_handover(vote)})
+        waits.append({"code": "vote", "needs_action": is_refused(vote), "message": describe_handover(vote)})
     if progress["done"]:
         return waits
     if disk_problem is not None:
