@@ -54,7 +54,7 @@ class Membership:
         if not all(self._is_signed(receipt, signed) for _, receipt, signed in learned):
             return [Noted(Rejected(peer, "a receipt with an invalid signature"))]
         known = {signed for _, _, signed in learned}
-        actions = self._withdrawals.on_receipts(signed for signed in frame.receipts if signed not in known)
+        actions = self._withdrawals.on_receipts(now, (signed for signed in frame.receipts if signed not in known))
         for custody, receipt, signed in learned:
             if self._is_introduction(now, peer, custody, receipt.holder):
                 self._repairs.forget_holder(custody, receipt.holder)
@@ -135,6 +135,7 @@ class Membership:
         """Complete a replica's placement, and introduce the chunk's owner and storage nodes to each other."""
         old = self._placing.old(key)
         actions = self._placing.finish(now, key)
+        actions += self._custodies.removals.set_heir(key[0], node, is_heir=not custody.owned)
         if old in custody.vacant:
             custody.vacant.remove(old)
         if old is not None:
@@ -171,7 +172,7 @@ class Membership:
                 return [*actions, Noted(Rejected(order.holder, str(fault)))], None
             is_kept = known is not None and known.owned  # a withdrawal removes the record
             if not is_kept and deposit.chunk in self._withdrawals:
-                actions += self._withdrawals.on_receipts([listed.receipt])
+                actions += self._withdrawals.on_receipts(now, [listed.receipt])
             elif recorded := self._adopt_one(now, known, deposit, receipt, listed):
                 actions += recorded
                 adopted += 1

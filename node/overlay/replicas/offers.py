@@ -298,7 +298,9 @@ class OfferHandler:
             return OfferAnswer.BUSY  # both would share a file, so releasing one would delete the other
         if deposit.chunk in self._custodies.removals or self.corrupt_senders.is_paused(peer, deposit):
             return OfferAnswer.BUSY
-        if not register.takes(self._me, deposit, j) or not register.permits(deposit.owner, self._me):
+        # A holder may have missed the deletion, so only the owner can bring the chunk back.
+        is_deleted = peer != deposit.owner and self._custodies.removals.is_erased(deposit.chunk, deposit.owner)
+        if is_deleted or not register.takes(self._me, deposit, j) or not register.permits(deposit.owner, self._me):
             return OfferAnswer.NOT_PLACED
         entity = register.entity(self._me)
         others = [deposit.owner, *(receipt.holder for receipt, _ in holders)]
@@ -392,4 +394,5 @@ class OfferHandler:
         request = self._requests.get(chunk)
         refund = self.allowances.draw(request._replace(size=-request.size), self._promised()) if request else []
         failure = Send(transfer.leader, Channel.REPLICAS, encode_transfer_failed(chunk, transfer.j))
-        return [*refund, *self._end(transfer), failure]
+        unfetched = self._custodies.rows.put(TABLE, ("unfetched", chunk), transfer.deposit.owner)
+        return [*refund, *unfetched, *self._end(transfer), failure]

@@ -432,7 +432,8 @@ class PlacementJobs:
             return self._on_full(now, key, peer) if answer in frames.SPACE_REFUSALS else self._next(now, key)
         self._on_returned(now, peer)
         custody.copying[key[1]] = peer
-        return [*self._custodies.save(custody), self._serve(now, key, job)]
+        heir = self._custodies.removals.set_heir(key[0], peer, is_heir=not custody.owned)
+        return [*heir, *self._custodies.save(custody), self._serve(now, key, job)]
 
     def resume(self, now: Millis, key: JobKey, candidate: NodeId) -> list[Action]:
         """Resume a placement whose storage node was fetching the replica when this node stopped."""
@@ -488,7 +489,7 @@ class PlacementJobs:
             return [Noted(Rejected(peer, "a failure report for an unknown transfer"))]
         job.retry = True
         self._note_overdue(key, job)
-        return self._next(now, key)
+        return self._custodies.removals.set_heir(key[0], peer, is_heir=False) + self._next(now, key)
 
     def on_deadline(self, now: Millis) -> list[Action]:
         """Advance every job whose deadline has passed."""

@@ -120,7 +120,7 @@ class Repairs:
             self._watch.health.on_lost_replica(now, peer)
         is_first_loss = peer not in custody.left
         custody.pass_over(peer, self._limits.ranks_max)
-        actions = self.strike_off(now, custody, peer)
+        actions = self._custodies.removals.set_heir(chunk, peer, is_heir=False) + self.strike_off(now, custody, peer)
         # Only now is it a candidate, and perhaps the only one. If it keeps dropping the replica, it waits for an epoch.
         return actions + self.repair(now, custody) if is_first_loss else actions
 
@@ -195,9 +195,14 @@ class Repairs:
 
     def release(self, custody: Custody) -> list[Action]:
         """Delete the replica that we hold. The chunk's other members are notified when its file is gone."""
-        deposit = custody.deposit
-        removal = self._custodies.removals.begin(deposit.chunk, deposit.roots[custody.mine], custody.members())
-        return self.forget(custody) + removal
+        deposit, removals = custody.deposit, self._custodies.removals
+        actions = self.forget(custody)
+        members = [deposit.owner]  # a holder that has missed a deletion would take our notice for a loss, and repair it
+        if not removals.is_erased(deposit.chunk, deposit.owner):
+            members += custody.holders
+            for heir in removals.heirs(deposit.chunk):
+                actions += removals.set_heir(deposit.chunk, heir, is_heir=False)
+        return actions + removals.begin(deposit.chunk, deposit.roots[custody.mine], members)
 
     def forget(self, custody: Custody) -> list[Action]:
         """Stop tracking a chunk that this node owned or stored."""

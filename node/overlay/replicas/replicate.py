@@ -123,6 +123,7 @@ class Replicator:
         self._limits = limits
         self._keys = keys
         self._verify = verify
+        self._next_exchange = next_exchange
         rows = TransientRows(TABLE, kept, derived=[HOLDINGS]) if rows is None else rows
         self._seeds: dict[int, Digest] = {}
         self._epoch = 0
@@ -242,6 +243,7 @@ class Replicator:
 
     def on_failed(self, now: Millis, _peer: NodeId, exchange: int) -> list[Action]:
         """Handle the failure of one of our offers or notices."""
+        self._custodies.removals.referrals.pop(exchange, None)
         return self._end_step(now, self._placing.on_failed(now, exchange))
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Action]:
@@ -307,6 +309,7 @@ class Replicator:
     def _dispatch_frame(self, now: Millis, peer: NodeId, spoken: frames.ReplicaFrame, exchange: int) -> list[Action]:
         if (exchange < 0) is not isinstance(spoken, (frames.ReplicaOffer, frames.HolderMissing)):
             return [Noted(Rejected(peer, "a frame on the wrong kind of stream"))]
+        removals = self._custodies.removals
         match spoken:
             case frames.SegmentsShown():
                 return self._watch.on_shown(now, peer, spoken)
@@ -316,6 +319,8 @@ class Replicator:
                 return self._members.on_receipts(now, peer, spoken)
             case frames.ReplicaOffer():
                 return self._taking.on_offer(now, peer, spoken, exchange, self._slot())
+            case frames.ReplicaReply() if exchange in removals.referrals and removals.referrals[exchange][0] == peer:
+                return removals.on_referred(exchange)
             case frames.ReplicaReply(answer):
                 return self._placing.on_reply(now, peer, exchange, answer)
             case frames.CopyUndone(chunk) | frames.ReplicaReleased(chunk) if chunk in self.withdrawals:
@@ -323,9 +328,9 @@ class Replicator:
             case frames.CopyUndone(chunk, j):
                 return self._placing.on_undone(now, peer, (chunk, j))
             case frames.ReplicaReleased(chunk):
-                return self._repairs.on_released(now, peer, chunk)
-            case frames.HolderMissing(chunk) if chunk in self.withdrawals:
-                return self.withdrawals.on_missing(peer, chunk, exchange)
+                return self._repairs.on_released(now, peer, chunk) + removals.refer(peer, chunk, self._next_exchange)
+            case frames.HolderMissing(chunk, holder) if chunk in self.withdrawals:
+                return self.withdrawals.on_missing(now, peer, chunk, holder, exchange)
             case frames.HolderMissing(chunk, holder):
                 return self._repairs.on_missing(now, peer, chunk, holder, exchange)
             case frames.LeaseNotice():

@@ -1,17 +1,19 @@
 """Withdrawing chunks: the owner notifies the holders until each has confirmed the deletion.
 
-    owner ── released ──→ holder, which frees the space ── released ──→ owner and the other members
+    owner ── released ──→ holder, which frees the space ── released ──→ owner
 
 A holder sends the same frame when it releases a replica. From the owner, it ends the chunk. An unconfirmed notice is
 repeated with backoff, when the holder connects, sends its receipt or requests a repair, and otherwise once a day.
 Withdrawn chunks are remembered permanently, because one copy returning from an old disk would start to spread again. A
 node of an earlier release ignores the frame and keeps its copy.
 
-A holder sends the frame only when its host has reported that the file is gone.
+A holder sends the frame only when its host has reported that the file is gone. If it has copied its replica to other
+nodes (its heirs), the owner may not know them. It first names each in a missing-holder request, which the owner answers
+once it has listed that node as unconfirmed.
 """
 
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Final
 
 from consensus.encoding import Value, encode
@@ -20,11 +22,17 @@ from consensus.replicas.deposits import read_receipt
 from node.overlay.machine import Action, Channel, Noted, Send
 from node.overlay.replica_protocol.host_messages import Discard, Discarded
 from node.overlay.replica_protocol.limits import ReplicateLimits
-from node.overlay.replica_protocol.replica_frames import OfferAnswer, SignedReceipt, encode_released, reply
+from node.overlay.replica_protocol.replica_frames import (
+    OfferAnswer,
+    SignedReceipt,
+    encode_holder_missing,
+    encode_released,
+    reply,
+)
 from node.overlay.replicas.custody import TABLE, Custody
 from node.overlay.replicas.custody_index import HOLDINGS, read_fields
 from node.overlay.replicas.retries import RetrySchedule
-from node.overlay.rows import RowAccess, RowCursor, walk
+from node.overlay.rows import RowAccess, RowCursor, RowKey, walk
 
 REMINDED: Final = 1024
 """Chunks per round of reminders. The next round continues after them."""
@@ -38,6 +46,7 @@ class Withdrawals:
     def __init__(self, me: NodeId, network: Network, limits: ReplicateLimits, rows: RowAccess) -> None:
         self._me = me
         self._network = network
+        self._limits = limits
         self._rows = rows
         self._next = RowCursor(rows, TABLE, ("out",))
         self._retries = RetrySchedule[NodeId](limits)
@@ -50,10 +59,13 @@ class Withdrawals:
     def begin(self, now: Millis, chunk: Digest, custody: Custody | None, barred: Iterable[NodeId]) -> list[Action]:
         """Ask every node that is known to hold the chunk, or to be fetching it, to delete its replica."""
         nodes = () if custody is None or not custody.owned else (*custody.holders, *custody.copying.values())
-        known = dict.fromkeys((*self._pending(chunk), *nodes, *barred))
-        for node in known:
+        return self._notify(now, chunk, *self._pending(chunk), *nodes, *barred)
+
+    def _notify(self, now: Millis, chunk: Digest, *nodes: NodeId) -> list[Action]:
+        for node in nodes:
             self._retries.add(now, node)
-        return [*self._save(chunk, known), *(self._notice(node, chunk) for node in known)]
+        saved = self._save(chunk, dict.fromkeys((*self._pending(chunk), *nodes)))
+        return [*saved, *(self._notice(node, chunk) for node in dict.fromkeys(nodes))]
 
     def revoke(self, chunk: Digest) -> list[Action]:
         """Cancel the deletion of a chunk that the owner is replicating again."""
@@ -109,18 +121,20 @@ class Withdrawals:
         self.on_heard(now, peer)
         return actions
 
-    def on_missing(self, peer: NodeId, chunk: Digest, exchange: int) -> list[Action]:
-        """Accept a repair request for a deleted chunk, so that no other node repairs it, and notify the sender."""
-        return [Send(peer, Channel.REPLICAS, reply(OfferAnswer.YES), exchange), self._notice(peer, chunk)]
+    def on_missing(self, now: Millis, peer: NodeId, chunk: Digest, named: NodeId, exchange: int) -> list[Action]:
+        """Accept a repair request for a deleted chunk, and notify the sender and the node that a known holder names."""
+        pending = self._pending(chunk)
+        is_trusted = peer in pending and named != self._me and len(pending) < self._limits.ranks_max
+        notices = self._notify(now, chunk, peer, named if is_trusted else peer)
+        return [*notices, Send(peer, Channel.REPLICAS, reply(OfferAnswer.YES), exchange)]
 
-    def on_receipts(self, receipts: Iterable[SignedReceipt]) -> list[Action]:
+    def on_receipts(self, now: Millis, receipts: Iterable[SignedReceipt]) -> list[Action]:
         """Notify any holders of withdrawn chunks that these well-formed receipts reveal."""
         actions: list[Action] = []
         for signed in receipts:
             receipt = read_receipt(signed.packed, self._network)
             if receipt.owner == self._me and receipt.chunk in self:
-                known = dict.fromkeys((*self._pending(receipt.chunk), receipt.holder))
-                actions += [*self._save(receipt.chunk, known), self._notice(receipt.holder, receipt.chunk)]
+                actions += self._notify(now, receipt.chunk, receipt.holder)
         return actions
 
     def waiting(self) -> int:
@@ -153,10 +167,14 @@ class Removals:
 
     The row ("drop", chunk) has the root and the members to notify, owner first, until the file is gone. The row
     ("erased", chunk) names the owner that asked for the deletion. It stays, as an old disk may bring the file back.
+    ("heir", chunk, node) marks a node that accepted a copy from us, and ("unfetched", chunk) names the owner of a
+    replica whose transfer failed.
     """
 
     def __init__(self, rows: RowAccess) -> None:
         self._rows = rows
+        self.referrals: dict[int, tuple[NodeId, Digest, NodeId]] = {}
+        """The owner, chunk and heir of each unanswered request, by exchange."""
 
     def __contains__(self, chunk: Digest) -> bool:
         return bool(self._pending(chunk))
@@ -180,15 +198,39 @@ class Removals:
             return []
         is_held = self._rows.get(HOLDINGS, ("held", order.root)) is not None  # an earlier release accepted it again
         sends = [Send(NodeId(node), Channel.REPLICAS, encode_released(order.chunk)) for node in fields[1:]]
-        return [*self._rows.put(TABLE, ("drop", order.chunk), None), *([] if is_held else sends)]
+        is_confirmed = not is_held and not self.heirs(order.chunk)
+        return [*self._rows.put(TABLE, ("drop", order.chunk), None), *(sends if is_confirmed else [])]
 
     def on_reminder(self, peer: NodeId, chunk: Digest) -> list[Action]:
         """Handle a deletion request for a chunk without a record. The owner may have missed our confirmation."""
         if fields := self._pending(chunk):
             return self.set_erased(chunk, peer) if fields[1:2] == [peer] else []
-        if self.is_erased(chunk, peer) and self._rows.get(TABLE, ("in", chunk)) is None:
-            return [Send(peer, Channel.REPLICAS, encode_released(chunk))]
+        is_owner = self.is_erased(chunk, peer) or self._rows.get(TABLE, ("unfetched", chunk)) == peer
+        if is_owner and self._rows.get(TABLE, ("in", chunk)) is None and not self.heirs(chunk):
+            return [*self.set_erased(chunk, peer), Send(peer, Channel.REPLICAS, encode_released(chunk))]
         return []
+
+    def heirs(self, chunk: Digest) -> list[NodeId]:
+        """Return the nodes that may have a copy from us, unknown to the chunk's owner."""
+        return [NodeId(key[2]) for key, _ in walk(self._rows, TABLE, ("heir", chunk)) if isinstance(key[2], bytes)]
+
+    def set_heir(self, chunk: Digest, node: NodeId, *, is_heir: bool) -> list[Action]:
+        """Record whether a node is one of a chunk's `heirs`."""
+        return self._update(("heir", chunk, node), b"" if is_heir else None)
+
+    def refer(self, peer: NodeId, chunk: Digest, next_exchange: Callable[[], int]) -> list[Action]:
+        """Name one heir to the owner of a deleted chunk. The owner repeats its notice, which prompts the next."""
+        if not self.is_erased(chunk, peer) or not (heirs := self.heirs(chunk)):
+            return []
+        exchange = next_exchange()
+        self.referrals[exchange] = peer, chunk, heirs[0]
+        return [Send(peer, Channel.REPLICAS, encode_holder_missing(chunk, heirs[0]), exchange)]
+
+    def on_referred(self, exchange: int) -> list[Action]:
+        """Handle the owner's answer to `refer`, and confirm the deletion if that was the last heir."""
+        owner, chunk, heir = self.referrals.pop(exchange)
+        forgotten = self.set_heir(chunk, heir, is_heir=False)
+        return forgotten + self.on_reminder(owner, chunk) if forgotten and self.is_erased(chunk, owner) else forgotten
 
     def is_erased(self, chunk: Digest, owner: NodeId) -> bool:
         """Return whether this owner has asked us to delete the chunk."""
@@ -196,9 +238,10 @@ class Removals:
 
     def set_erased(self, chunk: Digest, owner: NodeId | None) -> list[Action]:
         """Record an owner's deletion of a chunk, or with None that the chunk is stored again."""
-        if self._rows.get(TABLE, ("erased", chunk)) == owner:
-            return []
-        return [*self._rows.put(TABLE, ("erased", chunk), owner)]
+        return self._update(("erased", chunk), owner) + self._update(("unfetched", chunk), None)
+
+    def _update(self, key: RowKey, row: bytes | None) -> list[Action]:
+        return [] if self._rows.get(TABLE, key) == row else [*self._rows.put(TABLE, key, row)]
 
     def _pending(self, chunk: Digest) -> list[bytes]:
         return [field for field in read_fields(self._rows.get(TABLE, ("drop", chunk))) if isinstance(field, bytes)]

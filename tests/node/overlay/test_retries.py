@@ -214,6 +214,68 @@ def test_deletion_takes_minutes_if_a_tenth_of_the_notices_are_lost(seed):
     assert not any(site.disk for site in club.sites.values())
 
 
+def confirm_deletion(club, within):
+    """Wait for the last confirmation. No member may have a replica then, or get one later."""
+    assert club.seconds_until(lambda: not club.unconfirmed()) <= within
+    assert not any(site.disk for site in club.sites.values())
+    club.wait(1800)
+    assert not any(site.disk for site in club.sites.values())
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("size", [4, 6])
+def test_deletion_leaves_no_replica_if_a_third_of_all_frames_are_lost(size, seed):
+    club, chunks = replicated_club(size, 12, seed)
+    club.lossy = 1 / 3
+    club.delete(chunks)
+    confirm_deletion(club, 900)
+
+
+@pytest.mark.parametrize("size", [4, 6])
+def test_deletion_covers_the_repairs_of_a_holder_that_slept_through_it(size):
+    club, (chunk,) = replicated_club(size, 1)
+    late, *others = club.holders(chunk)
+    club.sleep(late)
+    club.delete([chunk])
+    club.wait(60)
+    club.sleep(OWNER)
+    club.wake(late)
+    club.wait(8 * 3600)
+    heirs = [node for node in club.holders(chunk) if node != late]
+    assert len(heirs) == size - 4
+    assert set(heirs).isdisjoint(others)
+    for heir in heirs:
+        club.sleep(heir)
+    club.wake(OWNER)
+    club.wait(60)
+    assert not club.sites[late].disk
+    for heir in heirs:
+        assert club.unconfirmed()
+        club.wake(heir)
+        assert club.seconds_until(lambda heir=heir: not club.sites[heir].disk) <= 15
+    confirm_deletion(club, 30)
+
+
+@pytest.mark.parametrize("is_fetched", [False, True])
+def test_deletion_covers_a_handover_that_the_owner_missed(is_fetched):
+    club, (chunk,) = replicated_club(5, 1)
+    leaver = min(club.holders(chunk))
+    (heir,) = club.sites.keys() - {OWNER, *club.holders(chunk)}
+    club.sleep(OWNER)
+    club.fetch_ms = 60_000
+    club.leave(leaver)
+    club.seconds_until(lambda: club.sites[heir].events_of(Fetch))
+    club.wait(70 if is_fetched else 10)
+    assert bool(club.sites[heir].disk) == is_fetched
+    club.sleep(heir)
+    club.wake(OWNER)
+    club.delete([chunk])
+    club.wait(600)
+    assert club.unconfirmed() == 1
+    club.wake(heir)
+    confirm_deletion(club, 120)
+
+
 def test_holder_deletes_within_seconds_of_waking():
     club, chunks = replicated_club(2, 4)
     club.sleep(HOLDER)
