@@ -168,6 +168,14 @@ def test_move_is_refused_until_each_loss_is_accepted(member: Machine) -> None:
     assert (move(member, "--standalone", "--leave-missing"), joined_network(member.home)) == (0, None)
 
 
+def test_move_and_uninstall_say_how_long_the_replicas_are_kept(member, monkeypatch, capsys):
+    monkeypatch.setattr("node.sessions.storage.own_lease.describe_lease", lambda _: "2 years")
+    monkeypatch.setattr("node.updates.systemd_units.uninstall_service", lambda home: (True, home.path))
+    for words in (["service", "uninstall"], ["network", "move", "--standalone", "--yes", "--force"]):
+        assert main([*words, "--home", str(member.path)]) == 0
+        assert "may remove your replicas 2 years after" in "".join(capsys.readouterr())
+
+
 def test_lone_founder_joins_another_network_after_recording(member: Machine) -> None:
     founder = member.at("founder")
     founder.run("init", "--insecure-plaintext-keys")

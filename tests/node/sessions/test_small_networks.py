@@ -8,7 +8,9 @@ import pytest
 
 from consensus.encoding import encode
 from consensus.ids import Millis
+from node.alerts.rules import RULES
 from node.commands.getting_started.status import _sessions
+from node.health.doctor import status_findings
 from node.health.monitor import OWED_MS, check_replicas_owed
 from node.sessions.protection import LEVELS
 from node.sessions.records import load_one
@@ -126,3 +128,19 @@ def test_alert_names_the_refusing_member_and_the_remedy(reason: str, remedy: str
     (finding,) = check_replicas_owed(status, Millis(2 + OWED_MS), backs_up_chunks=False)
     assert "they were refused by cdcd" in finding.mend
     assert remedy in finding.mend
+    (warning,) = status_findings(status | {"replicas_owed": 4})
+    assert warning.code == "replicas.refused"
+    assert "copies of your recordings are refused by cdcd" in warning.mend
+    assert remedy in warning.mend
+    assert not list(status_findings(status | {"replicas_owed": 0}))
+
+
+@pytest.mark.parametrize(
+    ("node", "start"), [("ab", "this node refuses"), ("cd", "other members (cdcd")], ids=["here", "elsewhere"]
+)
+def test_stalled_repair_reaches_doctor_and_the_alerts(node, start):
+    (finding,) = status_findings(CLUB | {"stalled_repairs": [{"owner": "ef" * 32, "node": node * 32}]})
+    assert finding.code == "replicas.unrepaired"
+    assert finding.mend.startswith(start)
+    assert f"`lucid-node store limit {'ef' * 32} SIZE`" in finding.mend
+    assert [rule.alert for rule in RULES if finding.code in rule.codes] == ["RepairsStalled"]
