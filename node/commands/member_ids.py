@@ -3,6 +3,7 @@
 import argparse
 import re
 from contextlib import suppress
+from difflib import get_close_matches
 from typing import Final
 
 from node.exits import UsageError
@@ -45,9 +46,16 @@ def id_of_name(names: PeerNames, text: str) -> str:
     try:
         return id_prefix(text)
     except argparse.ArgumentTypeError as error:
-        nodes = [node for node, name in names.all().items() if name.casefold() == text.casefold()]
+        named = names.all()
+        nodes = [node for node, name in named.items() if name.casefold() == text.casefold()]
         if not nodes:
-            raise UsageError(f"{error}, or use a name from that list") from error
+            spellings = {name.casefold(): name for name in named.values()}
+            if closest := get_close_matches(text.casefold(), spellings, n=1):
+                raise UsageError(f"no member is named {text!r}: did you mean {spellings[closest[0]]!r}?") from error
+            raise UsageError(
+                f"no member is named {text!r}, and it is not a node ID: "
+                f"copy a name, or at least {PREFIX_DIGITS} digits of an ID, from `lucid-node network members`"
+            ) from error
     if len(nodes) > 1:
         raise UsageError(f"{len(nodes)} nodes are named {text!r}: use the ID from `lucid-node network members`")
     return nodes[0]

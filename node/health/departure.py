@@ -1,6 +1,6 @@
 """What a leaving node waits for, and the remedy. `leave`, `status` and the web UI all show this answer."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from node.health.voter_changes import describe_handover
 from node.home.peer_names import ID_DIGITS
@@ -16,7 +16,11 @@ def waits_of(result: LeaveResult) -> list[DepartureWait]:
 
 
 def departure_waits(
-    progress: DepartureProgress, vote: VoteHandover | None, conditions: HandoverConditions, disk_problem: str | None
+    progress: DepartureProgress,
+    vote: VoteHandover | None,
+    conditions: HandoverConditions,
+    disk_problem: str | None,
+    title: Callable[[str], str] = lambda node: node[:ID_DIGITS],
 ) -> list[DepartureWait]:
     """Return everything that a node waits for. The list is empty only if it may be switched off, or stays."""
     if not progress["leaving"]:
@@ -26,16 +30,13 @@ def departure_waits(
         waits.append({"code": "vote", "needs_action": is_refused(vote), "message": describe_handover(vote)})
     if progress["done"]:
         return waits
-    if disk_problem is not None:
-        message = (
-            f"the replicas cannot be handed over or deleted, because {disk_problem}. To give up a dead "
-            "disk, set store.replicas_at to an empty directory and run `lucid-node store claim-replicas`"
-        )
+    if disk_problem is not None:  # it ends with the remedy for that state of the disk
+        message = f"the replicas cannot be handed over or deleted, because {disk_problem}"
         return [*waits, {"code": "disk", "needs_action": True, "message": message}]
     is_moving = HandoverState.TRANSFERRING in conditions.states
     obstacles: list[DepartureWait] = [
         {"code": code, "needs_action": True, "message": message}
-        for code, message in (_obstacles(progress, conditions) if progress["replicas"] and not is_moving else ())
+        for code, message in (_obstacles(progress, conditions, title) if progress["replicas"] and not is_moving else ())
     ]
     return waits + (obstacles or [_next_step(progress, is_moving=is_moving)])
 
@@ -51,7 +52,9 @@ def _next_step(progress: DepartureProgress, *, is_moving: bool) -> DepartureWait
     return {"code": code, "needs_action": False, "message": message}
 
 
-def _obstacles(progress: DepartureProgress, conditions: HandoverConditions) -> Iterator[tuple[str, str]]:
+def _obstacles(
+    progress: DepartureProgress, conditions: HandoverConditions, title: Callable[[str], str]
+) -> Iterator[tuple[str, str]]:
     untaken = format_count(progress["untaken"], "replica")
     if not progress.get("has_successors", True):
         cause = "apart from their owners, no member that may store them offers disk space"
@@ -61,7 +64,7 @@ def _obstacles(progress: DepartureProgress, conditions: HandoverConditions) -> I
         yield "isolated", "this node is connected to no member: check it with `lucid-node doctor`, or ask them to start"
         return
     if conditions.silent_holders:
-        nodes = ", ".join(node.hex()[:ID_DIGITS] for node in conditions.silent_holders)
+        nodes = ", ".join(title(node.hex()) for node in conditions.silent_holders)
         yield "holders_offline", f"the other copies are on members that do not answer: ask {nodes} to come online"
     if HandoverState.REBUILT in conditions.states:
         cause = "some replicas were recovered from their files, and may belong to deleted recordings"

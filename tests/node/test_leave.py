@@ -9,6 +9,7 @@ import pytest
 from node.cli import main
 from node.control.client import NoDaemonError
 from node.health.departure import departure_waits
+from node.home.peer_names import PeerNames
 from node.joining import leaving
 from node.overlay.replicas.excess import HandoverConditions, HandoverState
 
@@ -26,7 +27,8 @@ BEGUN: dict[str, Any] = {
     "chunks_owed": 0,
     "replicas_owed": 0,
 }
-DEAD_DISK = {"code": "disk", "needs_action": True, "message": "the disk is dead"}
+DEAD_DISK = {"code": "disk", "needs_action": True, "message": "the disk is dead: replace it"}
+RESIGNING = {"code": "vote", "needs_action": False, "message": "it resigns"}
 GONE = NoDaemonError(Path("home"))
 DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarce_copies"), 0) | {"done": True}
 
@@ -42,7 +44,9 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
         ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "no node accepts 4 replicas, because"),
         ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "1 chunk will exist only on"),
         ([], [BEGUN, *[BEGUN | {"untaken": 4, "last_copies": 0}] * 40], 1, "has another on record"),
-        ([], [BEGUN, *[DONE | {"done": False, "waits": [DEAD_DISK]}] * 40], 1, "off: the disk is dead."),
+        ([], [BEGUN, *[DONE | {"done": False, "waits": [DEAD_DISK]}] * 40], 1, "off: the disk is dead (see above)."),
+        (["--no-wait"], [BEGUN | {"waits": [DEAD_DISK]}], 1, "off: the disk is dead: replace it."),
+        (["--no-wait"], [BEGUN | {"waits": [RESIGNING, DEAD_DISK]}], 1, "off:\n  - it resigns.\n  - the disk is dead"),
         ([], [BEGUN, BEGUN | {"leaving": False}], 1, "This node stays"),
         (["--stay"], [DONE | {"leaving": False, "done": False}], 0, "offers storage again"),
     ],
@@ -75,6 +79,7 @@ def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
     assert said in output
     assert "--stay" in words or "the only replica of 1 chunk" in output
     assert " 0 chunks" not in output
+    assert max(output.count("Do not switch"), output.count("replace it")) <= 1
 
 
 def test_finished_leave_warns_of_the_lease(monkeypatch, capsys):
@@ -95,7 +100,7 @@ NO_VOTE = {"state": "only_voter", "nodes": [], "finality": {"node": "ab" * 32, "
     ("progress", "conditions", "disk", "code", "needs_action", "remedy"),
     [
         (EMPTY, {}, None, "deleting", False, ""),
-        (EMPTY, {}, "the replica disk is missing", "disk", True, "store claim-replicas"),
+        (EMPTY, {}, "the replica disk is missing", "disk", True, "is missing"),
         (BEGUN, {}, "the replica disk is read-only", "disk", True, "is read-only"),
         (UNTAKEN, {"states": [HandoverState.TRANSFERRING]}, None, "transferring", False, ""),
         (BEGUN, {"states": [HandoverState.NOT_ACCEPTED]}, None, "confirming", False, ""),
@@ -110,6 +115,14 @@ def test_every_wait_is_named(progress, conditions, disk, code, needs_action, rem
     (wait,) = departure_waits(progress, None, HandoverConditions(**conditions), disk)
     assert (wait["code"], wait["needs_action"]) == (code, needs_action)
     assert remedy in wait["message"]
+    assert wait["message"].endswith(disk or ""), "the disk's problem has the only remedy"
+
+
+def test_absent_holder_is_named(tmp_path):
+    names = PeerNames(tmp_path)
+    names.set("ab" * 32, "Carol")
+    (wait,) = departure_waits(BEGUN, None, HandoverConditions(silent_holders=[b"\xab" * 32]), None, names.title)
+    assert "ask Carol (abababababab) to" in wait["message"]
 
 
 def test_node_without_replicas_waits_only_for_its_vote():

@@ -8,6 +8,7 @@ import pytest
 from consensus.ids import NO_NETWORK, NodeId
 from node.cli import main
 from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.home.settings import SETTINGS
 from node.net.contacts import MemberContact, write_contacts
 from node.net.multiaddrs import format_multiaddr
@@ -322,6 +323,20 @@ def test_upgrade_says_that_it_repeats_the_storage_terms(typed: Typed, tmp_path: 
     assert typed("a", "network", "create", "club", "--mode", "sandbox")[0] == 0
     warnings = [typed("a", "network", "upgrade", "--copies", copies)[2] for copies in "45"]
     assert ["the copies and the lease stay" in text for text in warnings] == [False, True]
+
+
+def test_commands_say_what_to_do_next(typed, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert typed("a", "network", "create", "club", "--mode", "sandbox")[0] == 0
+    PeerNames(Home(tmp_path / "a").names).set("b" * 64, "Bob")
+    for words, code, expected in (
+        ("network upgrade --copies 4 --yes", 0, "has it:\n  lucid-node network update\n"),
+        ("store claim-replicas", 2, "This gives up all replicas that are not in"),
+        ("store limit Bbo 1", 2, "no member is named 'Bbo': did you mean 'Bob'?"),
+        ("store limit Zacharias 1", 2, "no member is named 'Zacharias', and"),
+    ):
+        assert main([*words.split(), "--home", str(tmp_path / "a")]) == code
+        assert expected in "".join(capsys.readouterr())
 
 
 @pytest.mark.parametrize("offer", [1, 500])

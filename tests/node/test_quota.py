@@ -31,7 +31,7 @@ class AdvertiserHarness:
                 is_paused=False, spare=lambda: self.spare, is_nearly_full=lambda: self.spare <= -RESERVE_BYTES
             ),
             SimpleNamespace(submit=self.bounds.append, clock=SimpleNamespace(now=lambda: Millis(0))),
-            SimpleNamespace(held=lambda: (1, self.held)),
+            SimpleNamespace(held=lambda: (1, self.held), removals=lambda: iter(["file"])),
             SimpleNamespace(advertise=lambda advert: self.offered.append(advert.capacity)),
             Timeline(Millis(0), 1000, 30, 168),
             EventLog(out=self.log),
@@ -80,6 +80,7 @@ async def test_leaving_node_accepts_nothing_and_stays_listed_until_empty(
         harness.held = 0
         await trio.sleep(POLL_S)
         assert harness.offered[-1] == 0
+        assert "undeleted" in harness.log.getvalue().splitlines()[-1], "nothing left to hand over is not the end"
         assert AdvertiserHarness(tmp_path, 0).offering.is_leaving, "also after a restart"
         await harness.offering.leave(for_good=False)
         await trio.sleep(1)

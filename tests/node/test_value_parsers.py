@@ -144,6 +144,12 @@ def test_invalid_duration_error_has_value_and_fix(text: str) -> None:
     assert text.partition(" ")[0][:50] in str(refused.value)
 
 
+@pytest.mark.parametrize(("text", "fix"), [("0.5", "up to 1$"), ("1500 MB", "up to 2$"), ("1001 TB", "0 to 1000000")])
+def test_refused_gigabytes_name_the_fix(text, fix):
+    with pytest.raises(ArgumentTypeError, match=f"number of gigabytes: .*{fix}"):
+        quota(text)
+
+
 def test_sizes_and_numbers_are_parsed() -> None:
     wanted = {"16000000": 16_000_000, "16 MB": 16_000_000, "16MiB": 16 << 20, "1.5 GB": 1_500_000_000, "64k": 64_000}
     assert {text: size(text) for text in wanted} == wanted

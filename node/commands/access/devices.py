@@ -273,12 +273,10 @@ def run_address(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not args.new and args.client_auth is None:
         raise UsageError("nothing to change: add --new or --client-auth; `lucid-node access` shows the address")
     consequence = _NEW_LINKS if args.new else "Every device then needs the client key." * (args.client_auth == "on")
-    if (
-        consequence
-        and record.devices
-        and not console.confirm(f"{consequence} Continue?", "nothing was changed", yes=args.yes)
-    ):
-        return NO
+    if consequence and record.devices:
+        console.say(consequence)
+        if not console.confirm("Continue?", "nothing was changed", yes=args.yes):
+            return NO
     client_auth = None if args.client_auth is None else args.client_auth == "on"
     console.result(_print_links(console, home, change_address(home, is_new=args.new, client_auth=client_auth)))
     return DONE

@@ -82,9 +82,10 @@ def retire(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Retire a destination. Exit with 1 if the owner declines."""
     home.check()
     destination = _named(home, args.name)
-    question = f"Forget {destination.label}? `delete` will no longer name the copies there."
-    if args.destroyed and not console.confirm(question, "nothing was changed", yes=args.yes):
-        return NO
+    if args.destroyed:
+        console.say(f"This forgets {destination.label}: `delete` will no longer name the copies there.")
+        if not console.confirm("Forget it?", "nothing was changed", yes=args.yes):
+            return NO
     was_automatic = bool(home.config().backup_to)
     retire_destination(home, destination.key, destroyed=args.destroyed)
     if args.destroyed:

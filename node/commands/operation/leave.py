@@ -1,6 +1,7 @@
 """The `leave` command: hand over the vote and the stored replicas and leave the network permanently."""
 
 import argparse
+import re
 from collections.abc import Iterator
 
 from node.commands.options import CommandParser, logged
@@ -25,27 +26,28 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
     for line in _at_stake(result):
         console.say(line)
+    shown: dict[str, str] = {}
     if not args.no_wait and not result["done"] and not is_refused(result.get("vote")):
         console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
-        result = _wait_with_progress(result, home, console)
+        result = _wait_with_progress(result, home, console, shown)
     elif not result["done"] and not is_refused(result.get("vote")):
         console.say("This node is now leaving, and continues in the background: keep it running.")
         console.say("`lucid-node leave` shows when it can be switched off, and `lucid-node leave --stay` cancels.")
-    for line in _verdict(result, home):
+    for line in _verdict(result, home, shown):
         console.say(line)
     console.result(result)
     return DONE if result["done"] else NO
 
 
-def _wait_with_progress(result: LeaveResult, home: Home, console: Console) -> LeaveResult:
+def _wait_with_progress(result: LeaveResult, home: Home, console: Console, shown: dict[str, str]) -> LeaveResult:
+    """Wait, and print each kind of wait once. `shown` receives the printed messages by code."""
     total = result["replica_bytes"]
     progress = console.progress("handed over", total=total)
-    shown = set[str]()
 
     def show(now: LeaveResult) -> None:
         for wait in waits_of(now):
             if wait["code"] not in shown:
-                shown.add(wait["code"])
+                shown[wait["code"]] = wait["message"]
                 console.say(f"Waiting: {wait['message']}.")
         progress.update(max(0, total - now["replica_bytes"]), f"({format_count(now['replicas'], 'replica')} left)")
 
@@ -77,13 +79,17 @@ def _at_stake(result: LeaveResult) -> Iterator[str]:
         )
 
 
-def _waits(result: LeaveResult) -> Iterator[str]:
+def _waits(result: LeaveResult, shown: dict[str, str]) -> Iterator[str]:
     """Describe what the node waits for, and the price of not waiting for an obstacle to end."""
-    for wait in waits_of(result):
-        yield f"Do not switch this node off{'' if wait['needs_action'] else ' yet'}: {wait['message']}."
+    waits = waits_of(result)
+    warning = f"Do not switch this node off{'' if any(wait['needs_action'] for wait in waits) else ' yet'}:"
+    causes = [_refer_back(wait["message"]) if wait["message"] in shown.values() else wait["message"] for wait in waits]
+    if len(causes) > 1:
+        yield warning
+    yield from (f"{'  -' if len(causes) > 1 else warning} {cause}." for cause in causes)
     if is_refused(result.get("vote")):
         yield "It hands over its replicas meanwhile, and its vote once it can. `lucid-node leave --stay` cancels both."
-    if not result["replicas"] or not any(wait["needs_action"] and wait["code"] != "vote" for wait in waits_of(result)):
+    if not result["replicas"] or not any(wait["needs_action"] and wait["code"] != "vote" for wait in waits):
         return
     if result["last_copies"]:
         yield (
@@ -94,13 +100,18 @@ def _waits(result: LeaveResult) -> Iterator[str]:
         yield "The node keeps trying. If you switch it off anyway, each chunk loses a copy, but has another on record."
 
 
-def _verdict(result: LeaveResult, home: Home) -> Iterator[str]:
+def _refer_back(message: str) -> str:
+    """Shorten a message that has been printed already to its first clause."""
+    return f"{re.split('[,:] ', message)[0]} (see above)"
+
+
+def _verdict(result: LeaveResult, home: Home, shown: dict[str, str]) -> Iterator[str]:
     if not result["leaving"]:
         yield "This node stays in the network: leaving was cancelled in the meantime."
     elif result["done"]:
         yield "The node no longer stores anything for others: it can be switched off now."
     else:
-        yield from _waits(result)
+        yield from _waits(result, shown)
     if result["chunks_owed"]:
         yield (
             f"Of your own recordings, {format_count(result['chunks_owed'], 'chunk is', 'chunks are')} not fully "

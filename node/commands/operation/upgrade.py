@@ -39,9 +39,10 @@ def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"Send it to another voter ({voters}), who runs:")
         console.say(f"  lucid-node network upgrade --sign {shell_word(out)}")
     else:
-        console.say(f"Wrote {out}. Every member must update Lucid and run this{deadline}:")
+        console.say(f"Wrote {out}. Every other member must run this{deadline}, while connected to a node that has it:")
+        console.say("  lucid-node network update")
+        console.say("Members on release 0.5.0 or earlier need the file, and a newer Lucid only if theirs refuses it:")
         console.say(f"  lucid-node network update {shell_word(out)}")
-        console.say("A member that is connected to an updated node can leave out the file.")
         announce_adoption(plan.held, terms, console)
         follow_revision(home, console)
         if deadline:
@@ -142,7 +143,7 @@ def define_upgrade(parser: CommandParser) -> None:
     parser.describe(
         logged(upgrade),
         "The founder signs alone. On any other voter, this writes a proposal that the voters pass on and sign until "
-        "they are a quorum. Every member must install the result with `lucid-node network update FILE` before it takes "
+        "they are a quorum. Every member must install the result with `lucid-node network update` before it takes "
         "effect. Existing proofs stay valid.",
         examples=[
             "lucid-node network upgrade",

@@ -100,6 +100,8 @@ def _describe_role(row: MemberRow, quorum: int) -> str:
         role += f", {len(agreed)} of {quorum} endorsements to admit without a vote"
     if row["dismiss"]:
         role += f", {len(row['dismiss'])} of {quorum} endorsements to dismiss"
+    if row.get("leaving"):
+        role += ", leaving the network"
     if row.get("excluded"):
         role += ", excluded from storage"
     if agreed := row.get("storage_endorsers"):

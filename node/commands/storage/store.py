@@ -70,7 +70,8 @@ def claim_replicas(args: argparse.Namespace, home: Home, console: Console) -> in
     home.check()
     node = public_node_id(home) or NodeId(unlock(home, args.passphrase_file).identity.public)
     folder = directory_of(home, home.config().replicas_at)
-    if not console.confirm(f"Give up all replicas that are not in {folder}?", "nothing was changed", yes=args.yes):
+    console.say(f"This gives up all replicas that are not in {folder}. A disk that is only unplugged needs no command.")
+    if not console.confirm("Give them up?", "nothing was changed", yes=args.yes):
         return NO
     with explain_os_errors(f"cannot use {folder}"):
         claim_replica_directory(home, node)

@@ -17,6 +17,7 @@ from node.daemon.voter_api import VoterApi
 from node.exits import CommandError, reason
 from node.files.failures import load_failures, reporting_failure
 from node.health.departure import departure_waits
+from node.home.peer_names import PeerNames
 from node.home.settings_file import SettingsFollower
 from node.joining.revisions import check_storage
 from node.joining.welcome import EXCHANGE_S, MEMBERS_MAX, PROTOCOL, Welcome, request_peer_file, serve_welcome
@@ -122,8 +123,9 @@ class PresenceFeature:
             return []
         vote, failures = self._handover(), load_failures(context.opened.home.path)
         conditions = context.peer.replicate.inventory.handover_conditions()
-        disk_problem = failures.get(DISK_FAILURE) or failures.get(MOVE_FAILURE)
-        return departure_waits(context.offering.departure(), vote, conditions, disk_problem)
+        disk_problem = failures.get(MOVE_FAILURE) or failures.get(DISK_FAILURE)  # a move is a failing disk's remedy
+        title = PeerNames(context.opened.home.names).title
+        return departure_waits(context.offering.departure(), vote, conditions, disk_problem, title)
 
     def _handover(self) -> VoteHandover | None:
         self._update_policy()  # the progress of the replicas depends on whether this node is leaving

@@ -99,7 +99,8 @@ class StorageAdvertiser:
         self._announced_flags = flags
         self._announced_bytes = room
         if self.is_leaving:
-            self._log.info("node.leaving", left=room, mend="`lucid-node leave` shows when the node can be switched off")
+            advice = "keep the node running until `lucid-node leave` says that it can be switched off"
+            self._log.info("node.leaving", left=room, undeleted=sum(1 for _ in self._inventory.removals()), mend=advice)
         elif room < self._capacity and not self._files.is_paused:
             self._log.warning("disk.promised", offered=room, promised=self._capacity, mend="free some space")
 
