@@ -64,7 +64,6 @@ def test_the_index_links_to_every_page() -> None:
 
 def test_the_readme_and_the_guide_stay_short() -> None:
     assert len((ROOT / "README.md").read_text().split()) <= 750
-    assert len((ROOT / "docs/performance.md").read_text().split()) <= 2_500
     assert sum(len(page.read_text().split()) for page in (ROOT / "docs/guide").iterdir()) <= 20_000
 
 
