@@ -408,12 +408,12 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "finality.waiting": Advice(
             "Too few voters are taking part, so the network confirms nothing new.",
-            "Ask the absent voters to start or restore their computers.",
+            "Ask the absent voters to start or restore their computers. One that is connected may be catching up.",
             "/settings/network",
         ),
         "finality.single": Advice(
             "The network has only one voter, and depends on that computer.",
-            "The voter should admit two more members.",
+            "The voter should admit two more members, if their computers are always on.",
             "/settings/network",
         ),
         "finality.founder": Advice(
@@ -530,7 +530,9 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "Lucid is not running.", "Start it from the applications menu, or with the command that the details give."
         ),
         "node.absent": Advice("Lucid is not taking part in its network.", _START),
-        "daemon.starting": Advice("Lucid is still starting.", _WAIT),
+        "daemon.starting": Advice(
+            "Lucid is still starting.", "Wait, and do not restart it. Catching up with an old network can take an hour."
+        ),
         "daemon.frozen": Advice(
             "Lucid does not respond.",
             "Wait a few minutes. If it still does not, end the process that the details name, and start Lucid again.",

@@ -145,6 +145,7 @@ class VoterApi:
             seen[node] = max(context.calendar.starts(epoch), seen.get(node, Millis(0)))
         connected = {context.me, *context.peer.connected}
         uptime_of = uptimes(at)
+        adverts = dict(context.presence.adverts())
         rows = list[calls.MemberRow]()
         for node in self._known_nodes(state):
             role = role_of(at, node)
@@ -167,6 +168,8 @@ class VoterApi:
                     "no_vote": has_share(at.roster, node) and not is_admitted(at, node),
                     "admit_no_vote": [voter.hex() for voter in sharing],
                     "uptime": uptime_of.get(node),
+                    "leaving": node in adverts and adverts[node].has_flag(LEAVING),
+                    "offers_space": adverts[node].capacity > 0 if node in adverts else None,
                 }
             )
         rows.sort(key=lambda row: (ROLES.index(row["role"]), row["node"]))

@@ -11,7 +11,7 @@ from consensus.blocks.finality import quorum_overlap, quorum_size
 from consensus.params import RULES_1
 from node.alerts.findings import Finding
 from node.exits import CommandError
-from node.health.calls import DaemonStatus
+from node.health.calls import ChainStatus, DaemonStatus
 from node.health.isolation import ISOLATED
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
@@ -21,7 +21,8 @@ from node.network_spec.timeline import era_start
 from node.text.console import format_count, format_time
 
 _NAMED: Final = 5
-_SINGLE: Final = "only one voter: it should admit two members with `lucid-node network admit ID ID`"
+STALLED_EPOCHS: Final = 6
+_SINGLE: Final = "only one voter: it should admit two always-on machines, if any, with `lucid-node network admit ID ID`"
 _EXIT: Final = "If they will never return, `lucid-node network move` takes your recordings to another network"
 _CLUB_NODES: Final = 3
 """From this size on, a network can do without any one of its nodes."""
@@ -50,6 +51,11 @@ def describe_tolerance(voters: int) -> str:
 def is_waiting(status: FinalityStatus) -> bool:
     """Return whether the voters that have voted recently are too few for a quorum."""
     return status["indispensable"] in status["missing"] or status["voters"] - len(status["missing"]) < status["quorum"]
+
+
+def is_stalled(chain: ChainStatus, epoch: int) -> bool:
+    """Return whether nothing has become final for longer than a restart or a short absence explains."""
+    return bool(chain["voters"]) and epoch - chain["final_hour"] > STALLED_EPOCHS
 
 
 def describe_finality(status: FinalityStatus, *, is_isolated: bool = False) -> Iterator[str]:
@@ -84,7 +90,7 @@ def describe_wait(status: FinalityStatus, *, is_isolated: bool = False) -> str:
     if is_isolated:
         others = [node for node in status["missing"] if node != status.get("node")]
         missing = name_members(status, others) if others else "a connection"
-        more = f"; {_describe_restore_wait(status, is_isolated=True)}" if status["unconfirmed"] else f". {_EXIT}"
+        more = f"; {_describe_restore_wait(status, is_isolated=True)}" if status["unconfirmed"] else ""
         return f"finality waits for {missing}, as far as this node can tell without peers{more}"
     return f"finality waits: {explain_stall(status)}"
 
@@ -133,13 +139,14 @@ def _describe_restore_wait(status: FinalityStatus, *, is_isolated: bool = False)
     return f"this node was restored, and votes again once {voters} signed on its chain{among}: {remedy}"
 
 
-def explain_stall(status: FinalityStatus | None, *, is_isolated: bool = False) -> str:
+def explain_stall(status: FinalityStatus | None, *, is_isolated: bool = False, is_lasting: bool = False) -> str:
     """Describe what a stalled chain is waiting for. A daemon of an earlier release reports no `status`."""
+    way_out = f". {_EXIT}" if is_lasting else ""
     if status is not None and (problem := status.get("own_problem")):
         return problem["message"]
     if is_isolated:
-        return f"{ISOLATED}. {_EXIT}"
-    check = "check your node's peers and clock with `lucid-node status`"
+        return ISOLATED + way_out
+    check = "check this node's connection and clock"
     if status is None:
         return check
     restored = _describe_restore_wait(status) if status["unconfirmed"] else None
@@ -147,7 +154,8 @@ def explain_stall(status: FinalityStatus | None, *, is_isolated: bool = False) -
         return restored
     if not {*status["missing"]} - {status.get("node")}:
         return restored or f"no other voter is missing, so it may resume by itself; if not, {check}"
-    blame = _describe_missing(status) + (f"; {restored}" if restored else f". If they are running, {check}. {_EXIT}")
+    patience = ". A voter that is connected may still be catching up, and then needs only time"
+    blame = _describe_missing(status) + (f"; {restored}" if restored else patience + way_out)
     if "no_blocks_since" in status:
         since = format_time(status["no_blocks_since"])
         return f"this node has received no block since {since}, so it may be behind. If it is not, {blame}"
@@ -159,7 +167,8 @@ def _describe_missing(status: FinalityStatus) -> str:
     if needed is None or needed not in status["missing"]:
         return (
             f"it resumes once {status['quorum']} of its {format_count(status['voters'], 'voter')} vote, and these do "
-            f"not: {name_members(status, status['missing'])}. Ask their operators to start or restore them"
+            f"not: {name_members(status, status['missing'])}. If they are off, ask their operators to start or "
+            "restore them"
         )
     name = name_members(status, [needed])
     if status["rules"] != RULES_1:

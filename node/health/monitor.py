@@ -34,7 +34,7 @@ from node.files.state_file import DamageScan
 from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
 from node.health.calls import ChainStatus
-from node.health.finality import adoption_findings, explain_stall
+from node.health.finality import adoption_findings, explain_stall, is_stalled
 from node.health.history import Measures, record_sample
 from node.health.isolation import reaches_no_member
 from node.health.metrics import protection_figures
@@ -58,7 +58,6 @@ from pipeline.clock import wall_ms
 from pipeline.programs import enter
 
 OWED_MS: Final = 2 * DAY_MS
-STALLED_EPOCHS: Final = 6
 WEEK_MS: Final = 7 * DAY_MS
 HELD_PART: Final = 0.8
 SESSIONS: Final = 1_000
@@ -341,8 +340,8 @@ def _chain(
     home: Home, chain: ChainStatus, epoch: int, before: Mapping[str, int], *, is_isolated: bool = False
 ) -> Iterator[Finding]:
     final = chain["final_hour"]
-    if chain["voters"] and epoch - final > STALLED_EPOCHS and before.get("final_hour") == final:
-        remedy = explain_stall(chain.get("finality"), is_isolated=is_isolated)
+    if is_stalled(chain, epoch) and before.get("final_hour") == final:
+        remedy = explain_stall(chain.get("finality"), is_isolated=is_isolated, is_lasting=True)
         terms = joined_network(home)
         since = f"epoch {final}" if terms is None else format_time(calendar_of(terms).starts(final))
         if "own_problem" in chain.get("finality", ()):

@@ -4,6 +4,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from node.alerts.rules import HOUR_MS
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.calls import DaemonStatus
@@ -56,9 +57,12 @@ def summarise_network(home: Home, status: RunningStatus, words: Language = ENGLI
         work = ask(home.path, EXPLAIN)
     members = _other_members(status, rows, PeerNames(home.names).all(), words)
     finality = None if status["chain"] is None else status["chain"].get("finality")
+    attendance = _describe_attendance(members, words)
+    if any(row["node"] == status["node"] and _has_no_vote(row) for row in rows or ()):
+        attendance += "; " + words.gettext("this node is admitted without a vote")
     return NetworkSummary(
         members,
-        _describe_attendance(members, words),
+        attendance,
         "" if finality is None else describe_voters(finality, words),
         describe_storage(status, words),
         "" if work is None or status["network_damage"] else _describe_checks(home, status, work, words),
@@ -88,13 +92,34 @@ def _is_former(row: MemberRow) -> bool:
     return not row["connected"] and (is_dismissed or row["role"] == "expelled")
 
 
+def _has_no_vote(row: MemberRow) -> bool:
+    return row.get("no_vote", False) and row["role"] != "voter"
+
+
+def describe_last_seen(row: MemberRow, words: Language = ENGLISH) -> str:
+    """Say when a member was last seen. The node knows only the start of that hour or epoch."""
+    if row["last_seen"] is None:
+        return words.gettext("unknown")
+    if (age := wall_ms() - row["last_seen"]) <= HOUR_MS:
+        return words.gettext("within the last hour")
+    if age <= 2 * HOUR_MS:
+        return words.gettext("within the last two hours")
+    return words.gettext("about {age} ago", age=words.length(age))
+
+
 def _describe_member(row: MemberRow, words: Language) -> str:
     if row["connected"]:
         state = words.gettext("connected")
     elif row["last_seen"] is None:
         state = words.gettext("not connected")
     else:
-        state = words.gettext("not connected, last seen {age} ago", age=words.length(wall_ms() - row["last_seen"]))
+        state = words.gettext("not connected, last seen {when}", when=describe_last_seen(row, words))
+    if row.get("leaving"):
+        state += ", " + words.gettext("leaving the network, so it keeps no more copies")
+    elif row.get("offers_space") is False:
+        state += ", " + words.gettext("offers no space")
+    if _has_no_vote(row):
+        return f"{words.gettext('admitted without a vote')}, {state}"
     return f"{words.gettext('voter')}, {state}" if row["role"] == "voter" else state
 
 
@@ -152,10 +177,13 @@ def _describe_checks(home: Home, status: RunningStatus, work: CreditBreakdown, w
     if _is_disk_unusable(status):
         return words.gettext("at risk until the replica disk works again")
     if not work["registered"]:
-        return words.gettext("not started: a new member waits up to two weeks for them on mainnet")
+        return words.gettext("waiting: other members start checking a newcomer's storage within two weeks on mainnet")
     passed = [epoch["hour"] for epoch in work["hours"] if epoch["witnessed"]]
     passed += [epoch["hour"] for epoch in work["not_settled"] if epoch["storage"]]
     if passed and status["hour"] - max(passed) <= _REPORT_DELAY_EPOCHS:
         age = words.length(wall_ms() - calendar_of(terms).starts(max(passed) + 1))
         return words.gettext("passed: other members confirmed this node's storage {age} ago", age=age)
-    return words.gettext("not passed lately: if that lasts for five hours online, run `lucid-node doctor`")
+    return words.gettext(
+        "waiting: other members confirm this node's storage within five hours online; if it takes longer, "
+        "run `lucid-node doctor`"
+    )

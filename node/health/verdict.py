@@ -21,6 +21,7 @@ from node.exits import CommandError
 from node.files.failures import activity_for, load_failures
 from node.health import check_home
 from node.health.calls import DaemonStatus
+from node.health.finality import adoption_findings, is_stalled
 from node.health.isolation import reaches_no_member
 from node.health.status import NodeStatus
 from node.health.upkeep import HEALTH
@@ -28,6 +29,7 @@ from node.health.upkeep_catalog import UPKEEP
 from node.home import data_directory
 from node.home.data_directory import Home
 from node.sessions.protection import KnownBackups, ProtectionTotals, without_second_copy
+from node.store.damage_reports import CRASH
 from node.text.console import size, span
 from node.upkeep.hosting import is_hosted
 from node.upkeep.state import load_upkeep
@@ -36,6 +38,8 @@ from pipeline.clock import wall_ms
 
 STALE_MS: Final = 3 * HOUR_MS
 """An older health check no longer counts."""
+_SLOW_START_MS: Final = 2 * HOUR_MS
+"""A start that takes longer is stuck. Installing the checkpoint of an old network can take half of this."""
 _CHECKED_EACH_TIME: Final = (
     *("backup.", "drill.", "lease.", "retention.", "sessions.", "store.", "upkeep.", "work.", "replicas.disk"),
     *("clock.off", "finality.", "identity.", "node.", "peers.", "tor.", "traffic.", "witness."),
@@ -102,6 +106,8 @@ def status_verdict(home: Home, status: NodeStatus) -> NodeVerdict:
         findings.append(Finding("file.damaged", status["network_damage"], stops=True))
     if not status["running"] and status["daemon"] == "frozen":
         findings.append(Finding("daemon.frozen", status["reason"], stops=True))
+    if not status["running"] and status["daemon"] == "starting":
+        findings.append(Finding("daemon.starting", status["reason"]))
     checks = check_home.check_failures, check_home.records, check_home.check_backup, check_home.check_restore_test
     for check in (check_home.vault_file, *checks):
         try:
@@ -112,6 +118,7 @@ def status_verdict(home: Home, status: NodeStatus) -> NodeVerdict:
         from node.health.doctor import status_findings  # slow to import
 
         findings += status_findings(status, is_isolated=reaches_no_member(home, status))
+        findings += adoption_findings(home, status)
     findings = [finding for _, finding in name_backup_work([("", each) for each in findings], status["failed_work"])]
     return decide_verdict(home, status["protection"], findings, status if status["running"] else None)
 
@@ -154,19 +161,48 @@ def decide_verdict(
 ) -> NodeVerdict:
     """Return the verdict that fits the node's role. `daemon` is None if none responded. Raises CommandError."""
     findings = worst_first(findings)
-    if problem := _problem(home, totals, findings, words):
+    problem = _problem(home, totals, findings, words)
+    if problem and problem.code not in _DOUBTS:
         return problem
-    if not is_volunteer(home):
+    volunteers = is_volunteer(home)
+    hindrance = _hindrance(home, findings, daemon, words) if volunteers else None
+    if verdict := hindrance or _stall(findings, daemon, words) or problem:
+        return verdict
+    if daemon is None or not volunteers or totals["replicated"] or totals["backed_up"]:
         return _on_recordings(home, totals, daemon, words)
+    return _on_storage(home, daemon, words)
+
+
+def _hindrance(home: Home, findings: list[Finding], daemon: DaemonStatus | None, words: Language) -> NodeVerdict | None:
+    """Return what keeps a volunteer's node from doing its work."""
     if daemon is None or not daemon["network"]:
+        start = next((finding for finding in findings if finding.code == "daemon.starting"), None)
+        if start and wall_ms() - _started_at(home) <= _SLOW_START_MS:
+            return replace(_reporting(start, words), level="idle")
         return _reporting(Finding("node.absent", ""), words)
     if lag := next((finding for finding in findings if finding.code in {"chain.behind", "chain.stuck"}), None):
         return _on_lag(lag, daemon, words)
-    if hindrance := next((finding for finding in findings if finding.code in _ALERTING), None):
-        return _reporting(hindrance, words)
-    if totals["replicated"] or totals["backed_up"]:
-        return _on_recordings(home, totals, daemon, words)
-    return _on_storage(home, daemon, words)
+    alerting = (finding for finding in findings if finding.code in _ALERTING - {"chain.stalled"})
+    return next((_reporting(finding, words) for finding in alerting), None)
+
+
+def _started_at(home: Home) -> float:
+    """Return when the node last began to start: as a process, as a daemon in it, or to install a checkpoint."""
+    times = [0.0]
+    for file in (home.store / CRASH, home.store / "owner", home.accepted_checkpoint):
+        with suppress(OSError):
+            times.append(1000 * os.stat(file).st_mtime)
+    return max(times)
+
+
+def _stall(findings: list[Finding], daemon: DaemonStatus | None, words: Language) -> NodeVerdict | None:
+    """Report that nothing has become final for long, preferably with the voters that are missing now."""
+    if daemon is None:
+        return None
+    by_code = {finding.code: finding for finding in findings}
+    if "finality.waiting" in by_code and (chain := daemon["chain"]) and is_stalled(chain, daemon["hour"]):
+        return _reporting(by_code["finality.waiting"], words)
+    return _reporting(by_code["chain.stalled"], words) if "chain.stalled" in by_code else None
 
 
 def is_volunteer(home: Home) -> bool:
@@ -177,6 +213,7 @@ def is_volunteer(home: Home) -> bool:
 def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], words: Language) -> NodeVerdict | None:
     """Return the worst of what stops the node or endangers data."""
     grave = worst_first(finding for finding in findings if _is_grave(finding))
+    grave.sort(key=lambda finding: finding.code in _DOUBTS)
     if stopping := next((finding for finding in grave if finding.stops), None):
         return _reporting(stopping, words)
     if locked := _locked_keys_warning(home):
@@ -295,7 +332,9 @@ def _neglect(home: Home, daemon: DaemonStatus | None, words: Language) -> NodeVe
     if _check_age(home) is None:
         last = load_upkeep(home)["jobs"].get(HEALTH.name)
         if is_hosted(home) and not (last and last["problem"]):
-            return NodeVerdict("idle", "checking", words.gettext("Lucid will check this computer in the next minutes."))
+            return NodeVerdict(
+                "idle", "checking", words.gettext("This computer's health check is due in a few minutes.")
+            )
         return NodeVerdict(
             "problem",
             "unchecked",

@@ -8,6 +8,7 @@ from consensus.params import RULES_1, RULES_3
 from node.control.client import ask
 from node.exits import CheckFailedError, UnavailableError
 from node.health.finality import describe_tolerance, describe_wait, name_members, tolerance
+from node.health.network_summary import describe_last_seen
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import ENDORSE, EndorseArguments, EndorseResult, MemberList, MemberRow, VoteHandover
@@ -158,11 +159,6 @@ def describe_handover(vote: VoteHandover) -> str:
         "rules_1": "finality needs this node, and under rules 1 a vote cannot be handed over: "
         "the founder must first run `lucid-node network upgrade`",
     }[vote["state"]]
-
-
-def describe_last_seen(row: MemberRow) -> str:
-    """Return the time of a node's last trace."""
-    return "unknown" if row["last_seen"] is None else format_time(row["last_seen"])
 
 
 def _undecided(known: MemberList, rows: Sequence[MemberRow], *, admit: bool) -> list[MemberRow]:

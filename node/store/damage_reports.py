@@ -74,6 +74,7 @@ def recording_crashes(folder: Path) -> Iterator[None]:
             faulthandler.enable(descriptor, all_threads=False)
             stack.callback(faulthandler.disable)
             mark_in_use(descriptor)  # shows node/control/client that the node runs, even without a socket
+            os.utime(descriptor)  # shows node/health/verdict when it started
         yield
 
 

@@ -285,6 +285,19 @@ async def test_empty_epochs_show_progress_however_long_they_take(tmp_path, autoj
     assert syncer.problem()["cause"] == "behind"
 
 
+async def test_progress_never_falls_within_one_catch_up(tmp_path, autojump_clock):
+    syncer, _, events = newcomer(tmp_path, None)
+    steps = [EmptyEpochs(0, 1_100, 10_000), EmptyEpochs(0, 6_100, 10_000), 100, 200, 6_500]
+    steps += [EmptyEpochs(6_500, 7_000, 7_100), 8_000, 10_000, 9_000]
+    percents = []
+    for step in steps:
+        await trio.sleep(60)
+        events[NewBlock](Mock(slot=step)) if isinstance(step, int) else events[EmptyEpochs](step)
+        percents.append(None if step == 10_000 else syncer.problem()["percent"])
+    assert percents == [11, 61, 61, 61, 65, 70, 80, None, 0]
+    assert [call.kwargs["percent"] for call in syncer._log.info.call_args_list] == [61, 61, 65]
+
+
 async def test_waiting_node_sleeps_until_a_peer_connects(tmp_path, autojump_clock, nursery):
     syncer, chain, events = newcomer(tmp_path, AsyncMock(side_effect=PeerRejectedError("unknown protocol")))
     peers = syncer._peers = Mock(return_value=[])

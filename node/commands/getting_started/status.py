@@ -16,7 +16,7 @@ from node.exits import DONE, UNAVAILABLE, USAGE
 from node.files.failures import activity_for
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
-from node.health.finality import describe_finality, describe_newer_terms, describe_tolerance
+from node.health.finality import adoption_findings, describe_finality, describe_tolerance, is_stalled
 from node.health.isolation import ISOLATED, reaches_no_member
 from node.health.network_summary import NetworkSummary, describe_storage, summarise_network
 from node.health.status import (
@@ -84,8 +84,9 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _after_verdict(verdict: NodeVerdict, lines: list[str]) -> list[str]:
+    """Put the verdict first. Its details include the remedy, so they replace it unless a later line has them."""
     is_repeated = any(verdict.details in line for line in lines)
-    return [*filter(None, (verdict.sentence, verdict.remedy, "" if is_repeated else verdict.details)), "", *lines]
+    return [*filter(None, (verdict.sentence, verdict.remedy if is_repeated else verdict.details)), "", *lines]
 
 
 def _epoch_formatter(home: Home, status: RunningStatus) -> EpochFormatter:
@@ -105,6 +106,9 @@ def _running_lines(home: Home, status: RunningStatus, backups: KnownBackups) -> 
     finality = None if chain is None else chain.get("finality")  # absent from a daemon of an earlier release
     if finality is not None and (problem := finality.get("own_problem")):
         yield f"PROBLEM    {problem['message']}"
+    elif chain is not None and is_stalled(chain, status["hour"]):
+        yield f"PROBLEM    nothing has become final since {_epoch_formatter(home, status)(chain['final_hour'])}"
+    yield from _labelled("upgrade", (finding.mend for finding in adoption_findings(home, status)))
     if status.get("identity_twice"):
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
     yield f"network    {status['network']} ({status['mode']})"
@@ -336,13 +340,11 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
     # Until another storage node is known, `wanted` is a default that says nothing about the members.
     if wanted < REPLICAS or (wanted < most and status["sessions_replicated"]):
         yield (
-            f"copies     {wanted} of each session, one on each other member that offers disk space and may store it; "
-            f"up to {most} as more members join"
+            f"copies     the aim is {wanted} of each session, one on each other member that offers disk space and may "
+            f"store it; up to {most} as more members join"
         )
     if lease := status.get("lease"):
         yield f"lease      {describe_own_lease(lease)}"
-    if status["running"] and (peer := status.get("newer_terms_peer")):
-        yield f"upgrade    {describe_newer_terms(peer)}"
     if status["replicas_owed"] and has_network:
         yield (
             f"pending    {format_count(status['replicas_owed'], 'replica')} of "
@@ -389,9 +391,8 @@ def safety(row: SessionRow) -> str:
     if not row["chunks"]:
         return "no chunks"
     # A restore finds a session's chunks through its records, which are replicated after it is sealed.
-    pending = (
-        "; its records are not replicated yet" if row["copies"] == row["copies_wanted"] and not row["filed"] else ""
-    )
+    is_unlisted = row["copies"] == row["copies_wanted"] and not row["filed"]
+    pending = "; they count once the list of its chunks, which a restore needs, is copied too" if is_unlisted else ""
     return f"{row['copies']} of {row['copies_wanted']} copies, {format_count(row['chunks'], 'chunk')}{gone}{pending}"
 
 

@@ -11,9 +11,9 @@ from node.control.client import ask
 from node.exits import DONE, NO, UnavailableError
 from node.health.finality import describe_finality, describe_wait, is_waiting
 from node.health.isolation import ISOLATED
+from node.health.network_summary import describe_last_seen
 from node.health.voter_changes import (
     describe_admission,
-    describe_last_seen,
     endorse,
     endorsement_warnings,
     tolerance_change,

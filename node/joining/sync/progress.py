@@ -23,9 +23,8 @@ class SyncProgress:
         """The time since the work last advanced."""
         return trio.current_time() - self._advanced
 
-    def estimate(self, total: int, *, start: int | None = None) -> tuple[int, int | None]:
-        """Return the percentage that is done since `start` (default: the first unit), and the seconds left if known."""
-        start = self._first if start is None else start
+    def estimate(self, total: int, *, start: int) -> tuple[int, int | None]:
+        """Return the percentage that is done since `start`, and the seconds left if known."""
         percent = min(99, 100 * (self._done - start) // max(1, total - start))
         if self._done == self._first:
             return percent, None

@@ -90,6 +90,9 @@ class ChainSyncer:
         self._replay: SyncProgress | None = None
         self._has_replayed = False
         self._empty_epochs: tuple[EmptyEpochs, SyncProgress] | None = None
+        self._origin: int | None = None
+        """The slot at which this catch-up began."""
+        self._percent = 0
         self._next_log = -math.inf
         self._invalid: dict[NodeId, bytes] = {}
         """The last invalid file of each connected peer, which is not downloaded again."""
@@ -129,7 +132,17 @@ class ChainSyncer:
         progress.advance(step.reached)
         self._empty_epochs = step, progress
         self._replay = None
-        self._log_progress(*progress.estimate(step.goal, start=step.since))
+        self._log_progress(*self._estimate(progress, step.since))
+
+    def _estimate(self, stage: SyncProgress, since: int) -> tuple[int, int | None]:
+        """Return the progress of the whole catch-up, in which empty epochs and replayed blocks alternate.
+
+        A block can arrive for a time that was already processed as empty. The percentage then pauses.
+        """
+        self._origin = since if self._origin is None else self._origin
+        percent, left_s = stage.estimate(self._slot, start=self._origin)
+        self._percent = max(self._percent, percent)
+        return self._percent, left_s
 
     def _log_progress(self, percent: int, left_s: int | None) -> None:
         if left_s and trio.current_time() >= self._next_log:
@@ -142,9 +155,10 @@ class ChainSyncer:
         if self._has_replayed:
             self._replay = self._replay or SyncProgress(block.slot)
             self._replay.advance(block.slot)
-            self._log_progress(*self._replay.estimate(self._slot))
+            self._log_progress(*self._estimate(self._replay, block.slot))
         else:
             self._replay = None
+            self._origin, self._percent = None, 0
             self._prefers_replay = False
 
     async def _wait_for_turn(self, slot: int | None) -> None:
@@ -171,14 +185,16 @@ class ChainSyncer:
         if self._empty_epochs and self._participant.is_approaching:
             step, progress = self._empty_epochs
             since = format_time(self._participant.start_of(step.since))
-            return _catching_up(f"from {since}", progress.estimate(step.goal, start=step.since))
+            return _catching_up(f"from {since}", self._estimate(progress, step.since))
         if not self._participant.is_syncing:
+            if not self._participant.is_behind:
+                self._origin, self._percent = None, 0
             return None
         slot = self._participant.head().slot
         self._replay = self._replay or SyncProgress(slot)
         if self._replay.idle_s < STUCK_S:
             since = format_time(self._participant.start_of(slot))
-            return _catching_up(f"from {since}", self._replay.estimate(self._slot))
+            return _catching_up(f"from {since}", self._estimate(self._replay, slot))
         if not any(self._peers()):
             return _stuck("it has no peers", "check its connection with `lucid-node doctor`")
         cause = f"its peers have sent no block that it accepts for {span(1000 * self._replay.idle_s)}"

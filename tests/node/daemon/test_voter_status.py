@@ -95,7 +95,7 @@ def test_single_voter_is_advised_to_admit_until_it_has() -> None:
     club = Club(1, LASTING, rules_2_era=0, guests=2)
     club.epochs(1)
     assert (codes(finality(club, 0)), codes(finality(club, 0), nodes=2)) == (["finality.single"], [])
-    assert "only one voter" in [*describe_finality(finality(club, 0))][-1]
+    assert "only one voter: it should admit two always-on machines" in [*describe_finality(finality(club, 0))][-1]
     club.endorse(0, 1, 2)
     club.epochs(1)
     state, _ = club.up[0].participant.next()
@@ -287,7 +287,8 @@ def test_own_problem_replaces_the_blame(
     PeerNames(home.names).set(club.builder.nodes[0].hex(), "Alice")
     healthy = explain_stall(chain_status(participant, CALENDAR, club.now, None, home)["finality"])
     assert "Alice (" in healthy
-    assert "network move" in healthy
+    assert ("catching up" in healthy, "network move" in healthy, "lucid-node status" in healthy) == (True, False, False)
+    assert "network move" in explain_stall(finality(club, 2), is_lasting=True)
     clocks: Any = None
     if cause == "disk":
         monkeypatch.setattr("node.daemon.chain_status.free_bytes", lambda _path: 0)

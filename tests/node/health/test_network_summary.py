@@ -69,7 +69,7 @@ def test_absent_member_without_a_vote_is_listed_first_in_a_long_list(summarise) 
     summary = summarise([*(member(f"{number:064x}") for number in range(MEMBERS_LISTED)), absent])
     attendance, first, *others, last = _member_lines(summary, is_isolated=False)
     assert attendance == "10 including this node; 1 is not connected"
-    assert first == "ffffffffffff  not connected, last seen 5 hours ago"
+    assert first == "ffffffffffff  admitted without a vote, not connected, last seen about 5 hours ago"
     assert (len(others), last.partition(":")[0]) == (MEMBERS_LISTED - 1, "and 1 more")
 
 
@@ -95,9 +95,9 @@ def test_voters_tolerance_counts_present_absences(changes, expected) -> None:
     [
         ({"not_settled": [{"hour": EPOCH - 4, "storage": 4}]}, {}, "passed"),
         ({"hours": [{"hour": EPOCH - 4, "witnessed": 4}]}, {}, "passed"),
-        ({"hours": [{"hour": EPOCH - 5, "witnessed": 4}]}, {}, "not passed lately"),
-        ({"not_settled": [{"hour": EPOCH - 2, "storage": 0}]}, {}, "not passed lately"),
-        ({"registered": False}, {}, "not started"),
+        ({"hours": [{"hour": EPOCH - 5, "witnessed": 4}]}, {}, "waiting"),
+        ({"not_settled": [{"hour": EPOCH - 2, "storage": 0}]}, {}, "waiting"),
+        ({"registered": False}, {}, "waiting"),
         ({}, {"replica_bytes": 999_999}, ""),
         ({}, {"failed_work": {DISK_FAILURE: "gone"}}, "at risk until the replica disk works again"),
     ],
@@ -116,3 +116,20 @@ def test_settings_that_wait_for_a_restart_are_named(tmp_path, monkeypatch) -> No
     assert status_module.pending_settings_notice(Home(tmp_path)) == "", "no daemon runs"
     monkeypatch.setattr(status_module, "ask", lambda *_: {"pending": ["store.replicas_gb", "web.listen"]})
     assert "changed store.replicas_gb, web.listen: restart" in status_module.pending_settings_notice(Home(tmp_path))
+
+
+@pytest.mark.parametrize(("minutes", "expected"), [(13, "the last hour"), (61, "the last two hours")])
+def test_rounded_time_is_not_presented_as_exact(summarise, minutes, expected) -> None:
+    (ann,) = summarise([member(ANN, connected=False, last_seen=EPOCH * HOUR_MS - minutes * 60_000)]).members
+    assert ann.state == f"not connected, last seen within {expected}"
+
+
+def test_node_reads_that_it_has_no_vote(summarise) -> None:
+    summary = summarise([member(ME, admitted=False, no_vote=True), member(ANN)])
+    assert summary.attendance == "2 including this node, all connected; this node is admitted without a vote"
+
+
+def test_member_that_keeps_no_copies_is_marked(summarise) -> None:
+    rows = [member(ANN, leaving=True, offers_space=False), member(BOB, offers_space=False)]
+    leaver, guest = summarise(rows).members
+    assert ("leaving the network" in leaver.state, guest.state) == (True, "connected, offers no space")

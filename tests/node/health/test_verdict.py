@@ -17,10 +17,12 @@ from node.cli import main
 from node.exits import UnavailableError
 from node.files.failures import clear_failure, report_failure
 from node.health.check_home import check_restore_test
+from node.health.status import status_of
 from node.health.verdict import STALE_MS, decide_verdict
 from node.jobs.locked_keys import LOCKED_KEYS, note_locked_keys
 from node.sessions.protection import ProtectionTotals
 from node.sessions.storage.replica_disk import DISK_FAILURE
+from node.store.damage_reports import recording_crashes
 from node.upkeep.hosting import HostLock
 from node.upkeep.schedule import UpkeepHost
 from node.web.pages.i18n import Localizer
@@ -121,6 +123,8 @@ def test_a_backup_does_not_hold_keys_that_have_no_passphrase(machine: Machine) -
     (receipt,) = load_receipts(machine.home.backups)
     save_receipt(machine.home.backups, replace(receipt, same_disk=False))
     assert machine.run("status").result["verdict"]["code"] == "drill.due"
+    sentence, remedy, gap, *_ = printed(machine, "status").splitlines()
+    assert (sentence, "keys export" in remedy, gap) == (advice_for("drill.due").sentence, True, "")
 
 
 def test_the_remedy_asks_only_for_what_is_missing(machine: Machine, disk: Path, monkeypatch) -> None:
@@ -202,3 +206,49 @@ def test_a_volunteer_reads_about_storage(machine: Machine, monkeypatch: pytest.M
     report_failure(machine.path, DISK_FAILURE, "the replica disk is not mounted")
     page = home_page(machine)
     assert ("Missing or failing" in page, "Free on the replica disk" in page) == (True, False)
+
+
+@pytest.fixture
+def volunteer(machine: Machine) -> Machine:
+    machine.run("network", "create", "club", "--mode", "sandbox", "--out", machine.path.with_name("club"))
+    machine.home.write_settings({"replicas_gb": 50})
+    return machine
+
+
+@pytest.mark.parametrize("offer_gb", [0, 50])
+def test_a_long_stall_comes_before_untested_keys(volunteer: Machine, offer_gb: int) -> None:
+    def code(*codes: str, epochs: int) -> str:
+        daemon = DAEMON_STATUS | {"chain": {"voters": 2, "final_hour": DAEMON_STATUS["hour"] - epochs}}
+        findings = [Finding(code, "") for code in ("drill.due", *codes)]
+        return decide_verdict(volunteer.home, NO_SESSIONS, findings, daemon).code
+
+    volunteer.home.write_settings({"replicas_gb": offer_gb})
+    assert code("finality.waiting", epochs=6) == "drill.due"
+    assert code("chain.stalled", "finality.waiting", epochs=7) == "finality.waiting"
+    assert code("chain.stalled", epochs=7) == "chain.stalled"
+    assert code("finality.waiting", "disk.failing", epochs=7) == "disk.failing"
+
+
+def test_a_starting_node_is_left_alone_until_it_is_stuck(volunteer: Machine, monkeypatch) -> None:
+    monkeypatch.setattr("node.store.damage_reports.faulthandler", Mock())  # pytest has its own
+    volunteer.home.store.mkdir(exist_ok=True)
+    (crash := volunteer.home.store / "crash").touch()
+    os.utime(crash, (0, 0))
+    with recording_crashes(volunteer.home.store):
+        assert printed(volunteer, "status").startswith("Lucid is still starting.\nWait, and do not restart it.")
+        monkeypatch.setattr("node.health.verdict.wall_ms", lambda: wall_ms() + 3 * 3_600_000)
+        assert volunteer.run("status").result["verdict"]["code"] == "node.absent"
+
+
+def test_a_missed_upgrade_and_a_stall_follow_any_headline(volunteer: Machine, monkeypatch) -> None:
+    chain = {"voters": 2, "final_hour": 0, "hours_behind": 0, "on_time": True}
+    daemon = {"running": True, "mode": "sandbox", "tor": None, "chain": chain, "newer_terms_peer": "cd" * 32}
+    status = status_of(volunteer.home) | DAEMON_STATUS | daemon
+    monkeypatch.setattr("node.commands.getting_started.status.status_of", lambda *_: status)
+    monkeypatch.setattr("node.health.doctor.status_findings", lambda *_, **__: ())
+    assert volunteer.run("status").result["verdict"]["code"] == "upgrade.missed"
+    checked(volunteer, found={"disk.failing": "the disk reports errors"})
+    sentence, _, _, stall, upgrade, *_ = printed(volunteer, "status").splitlines()
+    assert sentence == advice_for("disk.failing").sentence
+    assert stall.startswith("PROBLEM    nothing has become final since")
+    assert upgrade.endswith("`lucid-node network update`")

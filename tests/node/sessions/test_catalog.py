@@ -141,7 +141,7 @@ async def test_unindexed_chunks_are_reported(tmp_path, monkeypatch):
             await record(owner, made)
             await until(lambda: all(owner.replication.copies(chunk.file) == 3 for chunk in made.chunks))
             (row,) = (await call(owner, "status"))["newest"]
-            assert "not replicated yet" in safety(row)
+            assert "they count once the list of its chunks" in safety(row)
         async with network.node(secrets) as again:
             result = await call(again, "restore", all=True)
             assert (result["known"], result["unindexed_chunks"]) == (0, len(made.chunks))
