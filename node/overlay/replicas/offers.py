@@ -340,21 +340,21 @@ class OfferHandler:
     ) -> OfferAnswer | None:
         """Return why an offer's placement seed is not one that the owner had to use, or None if it appears valid.
 
-        A deposit with a validly placed holder was on time when that holder accepted it, however long ago. For an aged
-        deposit any listed holder is enough. Either way we are among the first `ranks_max`, so the owner did not pick
-        us.
+        A deposit with a validly placed holder was valid when that holder accepted it, however long ago, and even if a
+        reorganisation has changed the seed since. For an aged deposit any listed holder is enough. Either way we are
+        among the first `ranks_max`, so the owner did not pick us.
         """
         known = self._seed_at(deposit.opened + REVEALED)
-        if known is not None and known != deposit.seed:
-            return OfferAnswer.OTHER_SEED
         first, end = accepted_opening_range(slot // self._limits.hour_slots, self._limits.hour_slots)
-        if known is not None and first <= deposit.opened < end:
+        if known == deposit.seed and first <= deposit.opened < end:
             return None
         if deposit.opened >= end:
             return OfferAnswer.EARLY
         placed = [self._register.was_placed(deposit, receipt) for receipt, _ in holders]
         if True in placed or any(self._register.may_be_veteran(deposit, receipt.holder) for receipt, _ in holders):
             return None
+        if known is not None and known != deposit.seed:
+            return OfferAnswer.OTHER_SEED
         return OfferAnswer.UNKNOWN if None in placed or deposit.opened >= first else OfferAnswer.LATE
 
     def on_fetched(self, order: Fetched) -> tuple[list[Action], Transfer | None]:

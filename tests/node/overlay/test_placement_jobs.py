@@ -245,6 +245,22 @@ def test_seed_reverted_by_reorg_makes_deposit_untimely_immediately() -> None:
     assert events(world, Rejected) == []
 
 
+def test_reorg_after_the_first_copies_does_not_delay_the_last() -> None:
+    world = World(4)
+    world.strike()
+    absent = max(world.sites.keys() - {OWNER})
+    world.kill(absent)
+    chunk = world.place(OWNER, DATA)
+    world.run(0.5)
+    assert len(world.holders(chunk)) == 2
+    world.restart(absent)
+    for site in world.sites.values():
+        site.machine._taking._seed_at = site.machine._placing._seed_at = lambda slot: seed_of(slot + 1)
+    world.run(1.5)
+    assert len(world.holders(chunk)) == 3
+    assert events(world, DepositRefused) == events(world, Rejected) == []
+
+
 def test_nodes_that_keep_dropping_replica_are_skipped_if_others_exist() -> None:
     world, chunk = settled()
     owner, first = world.sites[OWNER], world.holders(chunk)
