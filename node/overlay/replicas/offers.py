@@ -298,9 +298,7 @@ class OfferHandler:
             return OfferAnswer.BUSY  # both would share a file, so releasing one would delete the other
         if deposit.chunk in self._custodies.removals or self.corrupt_senders.is_paused(peer, deposit):
             return OfferAnswer.BUSY
-        # A holder may have missed the deletion, so only the owner can bring the chunk back.
-        is_deleted = peer != deposit.owner and self._custodies.removals.is_erased(deposit.chunk, deposit.owner)
-        if is_deleted or not register.takes(self._me, deposit, j) or not register.permits(deposit.owner, self._me):
+        if not self._is_eligible(peer, deposit, j):
             return OfferAnswer.NOT_PLACED
         entity = register.entity(self._me)
         others = [deposit.owner, *(receipt.holder for receipt, _ in holders)]
@@ -315,6 +313,12 @@ class OfferHandler:
         if len(self._transfers) >= limits.incoming_max or from_peer >= limits.incoming_peer_max:
             return OfferAnswer.BUSY
         return OfferAnswer.YES
+
+    def _is_eligible(self, peer: NodeId, deposit: Deposit, j: int) -> bool:
+        """Return whether this node may store a replica that this peer offers."""
+        if peer != deposit.owner and self._custodies.removals.is_erased(deposit.chunk, deposit.owner):
+            return False  # a holder may have missed the deletion, so only the owner can bring the chunk back
+        return self._register.takes(self._me, deposit, j) and self._register.permits(deposit.owner, self._me)
 
     def _find_space(self, request: SpaceRequest) -> tuple[OfferAnswer | None, list[HeldReplica]]:
         """Return why there is no space for a replica, or else None and the lapsed replicas that must make way."""

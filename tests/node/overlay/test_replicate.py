@@ -887,6 +887,7 @@ def test_accepted_offer_is_persisted_and_fetched_from_sender() -> None:
     ]
     assert reply_to(site, offer._replace(j=1)) is OfferAnswer.BUSY
     assert site.machine.on_command(now, 0, Fetched(1, None, 0)) == [
+        Persist("replicas", ("unfetched", chunk), OWNER),
         Persist("replicas", ("in", chunk), None),
         Send(OWNER, Channel.REPLICAS, frames.encode_transfer_failed(chunk, 0)),
     ]
@@ -898,7 +899,7 @@ def test_slow_transfer_times_out_and_late_data_is_discarded() -> None:
     assert reply_to(site, offer_of(1)) is OfferAnswer.YES
     late = type(site.world.now)(site.world.now + FAST.transfer_ms)
     actions = site.machine.on_timer(late, ("replicate", "jobs"))
-    assert [type(action) for action in actions] == [Persist, Send]
+    assert [type(action) for action in actions] == [Persist, Persist, Send]
     assert site.machine._taking._bytes == 0
     root = Digest(bytes(32))
     assert site.machine.on_command(late, 0, Fetched(1, root, 1000)) == [Noted(Discard(Digest(b""), root))]
