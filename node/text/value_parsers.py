@@ -229,10 +229,8 @@ def chunk_bytes(text: str) -> tuple[int, int]:
 def quota(text: str) -> int:
     """Parse a disk quota or an offer of space in whole gigabytes, with or without a unit."""
     amount = _size(text, "gb")
-    if amount is None or amount > 10**15:
+    if amount is None or amount % 10**9 or amount > 10**15:
         raise ArgumentTypeError(f"{text!r} is not a valid number of gigabytes: write a whole number, 0 to 1000000")
-    if amount % 10**9:
-        raise ArgumentTypeError(f"{text!r} is not a whole number of gigabytes: round it up to {amount // 10**9 + 1}")
     return amount // 10**9
 
 

@@ -144,9 +144,9 @@ def test_invalid_duration_error_has_value_and_fix(text: str) -> None:
     assert text.partition(" ")[0][:50] in str(refused.value)
 
 
-@pytest.mark.parametrize(("text", "fix"), [("0.5", "up to 1$"), ("1500 MB", "up to 2$"), ("1001 TB", "0 to 1000000")])
-def test_refused_gigabytes_name_the_fix(text, fix):
-    with pytest.raises(ArgumentTypeError, match=f"number of gigabytes: .*{fix}"):
+@pytest.mark.parametrize("text", ["0.5", "1500 MB", "1001 TB"])
+def test_refused_gigabytes_name_the_fix(text):
+    with pytest.raises(ArgumentTypeError, match="number of gigabytes: write a whole number"):
         quota(text)
 
 
