@@ -1,6 +1,8 @@
 """Pop-ups opened with a real mouse from a redacted window of a real program are redacted in every frame."""
 
 import json
+import os
+import signal
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager, closing
 from functools import partial
@@ -63,6 +65,19 @@ class Watch:
                 numbers.add(window.id)
         return numbers
 
+    def focus(self) -> int:
+        """Return the window that the window manager calls active, or 0."""
+        name = self._connection.get_atom("_NET_ACTIVE_WINDOW")
+        active = self._connection.screen().root.get_full_property(name, X.AnyPropertyType)
+        return int(active.value[0]) if active else 0
+
+    def exists(self, window: int) -> bool:
+        try:
+            self._connection.create_resource_object("window", window).get_attributes()
+        except error.XError:
+            return False
+        return True
+
     def visible(self) -> dict[RedactionRules, int]:
         """Count, for each policy, the bytes of a frame that are neither stripes nor background."""
         pictures = {
@@ -108,8 +123,9 @@ def _no_lingering(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def program(toolkit: str) -> AsyncIterator[str]:
-    async with virtual_display(1000, 700) as display, window_manager(display):
+async def program(toolkit: str, on_manager: Callable[[int], None] = lambda _pid: None) -> AsyncIterator[str]:
+    async with virtual_display(1000, 700) as display, window_manager(display) as manager:
+        on_manager(manager)
         settings = [
             f"DISPLAY={display}",
             "NO_AT_BRIDGE=1",
@@ -161,6 +177,27 @@ async def test_popups_and_dialogs_of_redacted_window_are_redacted(toolkit: str) 
             )
             await watch.opens("a dialog", *_move(ask), "click", 1)
             await watch.opens_all(choice, text, drag)
+
+
+@pytest.mark.parametrize("is_seen", [True, False], ids=["seen open", "opened since the last frame"])
+async def test_frame_of_closed_dialog_stays_redacted_while_the_window_manager_is_busy(is_seen: bool) -> None:
+    managers: list[int] = []
+    async with program("qt", managers.append) as display:
+        await act_on(display, "News", "windowminimize")
+        await act_on(display, "My Bank", "windowactivate")
+        with ExitStack() as stack:
+            watch = Watch(display, [BY_TITLE, RedactionRules(windows=("popups*",))], stack)
+            before, parent = watch.windows(), watch.focus()
+            await xdotool(display, *_move(row("My Bank", 2)), "click", 1)
+            await watch.until("the dialog has the focus", lambda: watch.focus() not in {parent, 0}, covered=False)
+            dialog = watch.focus()
+            assert not is_seen or not any(watch.visible().values())
+            os.kill(managers[0], signal.SIGSTOP)
+            stack.callback(os.kill, managers[0], signal.SIGCONT)
+            await xdotool(display, "key", "Escape")
+            await watch.until("the dialog is destroyed", lambda: not watch.exists(dialog), covered=is_seen)
+            assert watch.windows() - before, "its frame still shows what it contained"
+            assert not any(watch.visible().values())
 
 
 @pytest.mark.parametrize("toolkit", ["gtk", "qt"])

@@ -51,6 +51,8 @@ class _Window:
     """The top-level window that had the keyboard focus when this one appeared."""
     inherited: bool = False
     """Whether it was shown for a covered window. Its content persists if that window closes or changes its title."""
+    has_remains: bool = False
+    """Whether it is the frame of a covered or unexamined window that has closed. The content stays in the frame."""
 
 
 class Stack:
@@ -143,7 +145,7 @@ class WindowTracker:
         elif event.type in {X.DestroyNotify, X.ReparentNotify} and here:
             windows.pop(number, None)
             if event.type == X.ReparentNotify:
-                self._mark_stale(int(event.parent.id), _Stale.ALL)
+                self._note_framed(int(event.parent.id))
         elif event.type in {X.ConfigureNotify, X.CirculateNotify, X.MapNotify, X.UnmapNotify}:
             if here and number in windows:
                 self._update_window(number, event)
@@ -169,10 +171,17 @@ class WindowTracker:
 
     def _show(self, one: _Window, *, shown: bool) -> None:
         one.is_shown = shown
+        one.has_remains &= shown
         one.doubt |= _Stale.ALL if shown else _Stale.NAMES
         if shown and one.properties.is_popup:  # programs reuse these for other owners
             one.inherited = False
             one.focus = 0
+
+    def _note_framed(self, parent: int) -> None:
+        """Handle a frame that has received a window, which may have closed before it can be examined."""
+        if (one := self.stack.windows.get(self._within.get(parent, parent))) is not None:
+            one.doubt |= _Stale.ALL
+            one.has_remains = True
 
     def _mark_stale(self, window: int, what: _Stale) -> None:
         """Mark a window, or the top-level window that contains it, to be queried again."""
@@ -211,7 +220,9 @@ class WindowTracker:
             window = self._connection.create_resource_object("window", number)
             with suppress(error.XError):  # the window or a child has just closed; it stays marked as stale
                 if one.doubt & _Stale.PARTS:
+                    was_covered = one.is_shown and one.is_hidden and bool(one.programs)
                     one.programs = self._programs(window)
+                    one.has_remains = (one.has_remains or was_covered) and not one.programs
                 if one.doubt & (_Stale.PARTS | _Stale.NAMES):
                     one.properties, one.owner = describe(self._connection, one.programs or [window], shown=one.is_shown)
                 if one.is_shown and one.properties.is_popup and not one.focus:
@@ -232,7 +243,7 @@ class WindowTracker:
             self._hidden, properties, [number for number, window in windows.items() if window.inherited]
         )
         for number, one in windows.items():
-            one.is_hidden = number in covered or bool(one.doubt)
+            one.is_hidden = number in covered or bool(one.doubt) or one.has_remains
             one.inherited |= number in covered and one.is_shown and not is_named(self._hidden, one.properties)
 
     def _focus(self) -> int:
