@@ -292,5 +292,5 @@ def test_port_in_use_gives_actionable_error() -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
-        with pytest.raises(UnavailableError, match="choose another one with the setting"):
+        with pytest.raises(UnavailableError, match=r"127\.0\.0\.1:\d+ .*or change network\.rpc"):
             trio.run(RpcServer(CHAIN, taken.getsockname()[1]).run)
