@@ -224,6 +224,8 @@ class Browser:
 
     async def choose(self, field: str, *files: Path) -> None:
         """Select files in the input field with this CSS selector."""
+        is_there = f"return !!document.querySelector({json.dumps(field)})"
+        await awaited(f"field {field}", lambda: self.run(is_there))  # the auditor's page fills its frame after loading
         if frame := await self.run_outside(f"return {_FRAME}"):
             await self._ask("POST", f"{self._session}/frame", {"id": frame})
         element = await self._ask("POST", f"{self._session}/element", {"using": "css selector", "value": field})
