@@ -203,7 +203,7 @@ class DestinationLocks:
             yield
         finally:
             stop.set()
-            if renewer.is_alive():
+            if renewer.ident is not None:  # it was started, and may have seen `stop` already
                 renewer.join()
                 with suppress(CommandError):  # a lock that stays behind becomes stale
                     self._remove(StoredLock(self._id, mode == "write", (self._name(self._number),), is_released=False))

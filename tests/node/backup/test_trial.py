@@ -53,6 +53,12 @@ def trial_findings(machine: Machine) -> list[str]:
     return [code for code in protection_status(machine.home)["backup_warnings"] if "trial" in code]
 
 
+def test_lock_is_removed_even_if_its_renewer_ends_first(machine: Machine, disk: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.backup.storage.locks.DestinationLocks._renew_until", lambda _self, _stop: None)
+    assert machine.backup().code == 0
+    assert [*disk.glob("locks/*/*")] == []
+
+
 def test_deletion_waits_for_the_answer(machine: Machine, trial: Machine, session: str, disk: Path) -> None:
     before = files_in(disk)
     remains = trial.run("delete", session, "--yes").result["remains"]
