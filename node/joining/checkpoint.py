@@ -45,8 +45,8 @@ from node.network_spec.consensus_rules import law_of
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
+from node.sessions.open_home import open_store
 from node.sessions.read_home import open_for_reading
-from node.sessions.storage.store_location import engine
 from node.store import Put, StoreBusyError
 from node.store.chainrows import open_rows, read_rows
 from node.text.console import format_time
@@ -243,11 +243,11 @@ async def _store(home: Home, terms: NetworkTerms, reader: CheckpointReader) -> b
     """Return whether the node will start from the checkpoint. The reader runs in this thread, so Ctrl-C stops it."""
     offered = reader.checkpoint
     home.store.mkdir(mode=0o700, parents=True, exist_ok=True)
-    async with engine(home) as store:
+    async with open_store(home) as store:
         if await has_reached(store, offered.state.height):
             is_start = _restore_accounts(home, reader)
             steps = [Put(row.table, row.key, row.value or b"") for row in offered.rows if row.table == HAND_OVERS]
-            if lacks_steps := len(steps) > store.count(HAND_OVERS):
+            if lacks_steps := any(store.peek(step.table, step.key) != step.value for step in steps):
                 await store.commit(steps)
             if is_start or lacks_steps:
                 return is_start

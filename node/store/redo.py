@@ -1,8 +1,9 @@
 """The redo log: a second copy of the irreplaceable rows, from which an outdated, emptied or lost store is restored.
 
-    file                  entries of changes (node/store/redofile)
-    ("redo", ())          in the store: the file's ID ‖ its length including the entry of the same commit
-    ("redo", ("live",))   in the store: u64, roughly how many bytes of the file are rows that are still current
+    file                       entries of changes (node/store/redofile)
+    ("redo", ())               in the store: the file's ID ‖ its length including the entry of the same commit
+    ("redo", ("live",))        in the store: u64, roughly how many bytes of the file are rows that are still current
+    ("redo", ("handovers",))   in the store: empty; the handovers that an earlier release stored are in the file
 
 The file is outside the store's directory, because users copy that directory and put it back.
 
@@ -33,6 +34,7 @@ from node.store.rows import row_key
 from pipeline.durable import sync
 from pipeline.stores import NoSpaceError, translate_disk_full
 
+_HAND_OVERS: Final = "handovers"
 LOGGED: Final = frozenset(
     {
         *("sessions", "chunks", "files", "heads", "manifests", "written", "placements", "dossiers"),
@@ -44,6 +46,7 @@ LOGGED: Final = frozenset(
         "tron",  # sent payments: with stale rows the node could pay twice
         "journal",  # cast votes: with stale rows the node could equivocate
         "pool",  # the terms that the operator accepted, and the last slot signed for the pool
+        _HAND_OVERS,  # every proof of finality needs them, and the blocks that they came from are pruned
     }
 )
 """The tables whose changes are logged. Blocks, logs and the peer directory can be fetched from peers again."""
@@ -54,6 +57,8 @@ GROWN_TIMES: Final = 4
 _LIVE: Final = ("live",)
 _ENTRY_ROWS: Final = 1000
 """The number of rows per entry in a rewritten file. All of them are lost if that entry is damaged."""
+_HAND_OVER_ROWS: Final = 64
+"""The handovers per entry when they are added. With 512 voters, each has 100 kB."""
 _EXACT_ROWS: Final = 128
 _EXACT_BYTES: Final = 4096
 _SAMPLED_SHARE: Final = 8
@@ -77,29 +82,45 @@ class LoggedStore:
     async def open(cls, store: Store, file: Path, tables: frozenset[str] = LOGGED) -> Self:
         """Wrap a store, first bringing it up to date if it is behind. Raises NoSpaceError, OSError."""
         logged = cls(store, file, tables)
-        logged._head, size = redofile.header_and_size(file)
-        if not logged._head.startswith(REDO_MAGIC) or size < redofile.HEADER_BYTES:
-            await logged._rewrite()
-            return logged
-        logged._live = int.from_bytes(store.peek(REDO, _LIVE) or b"", "big") or size
+        await logged._catch_up(tables)
+        if _HAND_OVERS in tables and store.peek(REDO, (_HAND_OVERS,)) is None and store.count(_HAND_OVERS):
+            with suppress(NoSpaceError):  # a store on a full disk must still open
+                await logged._log_earlier_hand_overs()
+        return logged
+
+    async def _catch_up(self, tables: frozenset[str]) -> None:
+        """Bring the store and the file into agreement."""
+        store = self._store
+        self._head, size = redofile.header_and_size(self._file)
+        if not self._head.startswith(REDO_MAGIC) or size < redofile.HEADER_BYTES:
+            await self._rewrite()
+            return
+        self._live = int.from_bytes(store.peek(REDO, _LIVE) or b"", "big") or size
         position = store.peek(REDO, ()) or b""
-        is_same_file = position[:REDO_ID_BYTES] == logged._head[len(REDO_MAGIC) :]
+        is_same_file = position[:REDO_ID_BYTES] == self._head[len(REDO_MAGIC) :]
         applied = int.from_bytes(position[REDO_ID_BYTES:], "big") if is_same_file else redofile.HEADER_BYTES
         if is_same_file and applied == size:
-            return logged
+            return
         if applied <= size and (is_same_file or not any(map(store.count, tables))):
-            end = await logged._replay(applied, resumable=True)
+            end = await self._replay(applied, resumable=True)
             if is_same_file and end < size:  # a torn entry would look like damage once others follow it
-                os.truncate(file, end)
+                os.truncate(self._file, end)
                 size = end
-            await store.commit(logged._bookmark(size))
-            return logged
+            await store.commit(self._bookmark(size))
+            return
         # The store may have rows that are not in the file. An older copy of the same file has nothing new, and would
         # undo later commits.
         if not is_same_file:
-            await logged._replay(redofile.HEADER_BYTES, resumable=False)
-        await logged._rewrite()
-        return logged
+            await self._replay(redofile.HEADER_BYTES, resumable=False)
+        await self._rewrite()
+
+    async def _log_earlier_hand_overs(self) -> None:
+        """Append the stored handovers to the file, because releases up to 0.5.0 did not log them."""
+        after: Key | None = None
+        while rows := self._store.peek_rows(_HAND_OVERS, (), after, _HAND_OVER_ROWS):
+            await self.commit([Put(_HAND_OVERS, key, value) for key, value in rows])
+            after = rows[-1][0]
+        await self._store.commit([Put(REDO, (_HAND_OVERS,), b"")])
 
     def _bookmark(self, length: int, growth: int = 0) -> list[Put]:
         """Return the rows that record how much of the file the store contains."""

@@ -28,7 +28,7 @@ WITH_CHAIN: Final = f"{DATA}.damaged-chain-"
 """With a number, that of a file that may hold the only copy of blocks or account state."""
 WITH_RECORDS: Final = f"{DATA}.damaged-records-"
 """With a number, that of a store that may hold records which the redo log has lost."""
-_TABLES: Final = ("branches", "chain", "credits", "handovers", "heights", "proof", "snapshot")
+_TABLES: Final = ("branches", "chain", "credits", "heights", "proof", "snapshot")
 _BATCH_ROWS: Final = 256
 
 
@@ -88,6 +88,17 @@ def _blocks(env: lmdb.Environment, txn: "lmdb.Transaction[bytes]") -> Iterator[t
             name = parent
 
 
+def _hand_overs(txn: "lmdb.Transaction[bytes]") -> Iterator[tuple[bytes, bytes]]:
+    """Yield the handovers up to the first gap, in case the redo log lacks them. Replaying it corrects them."""
+    from consensus.history.ancestry import key_of
+
+    for number in count():
+        key = row_key("handovers", (key_of(number),))
+        if (row := txn.get(key)) is None:
+            return
+        yield key, row
+
+
 def _write(target: lmdb.Environment, rows: Iterator[tuple[bytes, bytes]]) -> int:
     written = 0
     while batch := [*islice(rows, _BATCH_ROWS)]:
@@ -111,6 +122,7 @@ def main(store: Path) -> int:
         is_whole = all(_write(target, table_rows(txn, table)) == count_rows(txn, table) for table in _TABLES)
         if not is_whole or not is_chain_indexed(txn):
             return 1
+        _write(target, _hand_overs(txn))
         _write(target, _blocks(env, txn))
         target.sync(True)
     return 0

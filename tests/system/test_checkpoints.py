@@ -11,7 +11,7 @@ from consensus.history.handover_log import HAND_OVERS
 from node.home.data_directory import Home
 from node.joining.link import read_link
 from node.sessions.storage.store_location import engine
-from node.store import Delete
+from node.store import Delete, Put
 from tests.system.crash import answer, lucid
 from tests.system.homes import Homes, Reply, poll_until, typed
 from tests.system.waiting import COMMAND_POLL_S, awaited
@@ -120,6 +120,11 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             back = [row async for row in store.scan(HAND_OVERS)]
         assert back
         assert back == steps[: len(back)]
+        async with engine(Home(first)) as store:
+            await store.commit([Put(HAND_OVERS, back[0][0], b"damaged")])
+        await typed(first, "checkpoint", "load", str(file), "--json")
+        async with engine(Home(first)) as store:
+            assert [row async for row in store.scan(HAND_OVERS)] == back
         damaged = bytearray(file.read_bytes())
         damaged[len(damaged) // 2] ^= 1
         for other in (bytes(damaged), bytes(damaged[:-9]), b"something else"):

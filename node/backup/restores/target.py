@@ -60,7 +60,7 @@ def _has_data(home: Home) -> bool:
     if not has_store(home.store):
         return home.redo.exists()
     with open_for_reading(home.records) as reader:
-        return any(next(reader.scan(table, limit=1), None) for table in LOGGED - {"catalog"})
+        return any(next(reader.scan(table, limit=1), None) for table in LOGGED - {"catalog", "handovers"})
 
 
 def open_with_own_keys(

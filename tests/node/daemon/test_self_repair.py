@@ -18,11 +18,13 @@ from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.runtime.log import EventLog
 from node.sessions.open_home import open_store
+from node.sessions.storage.store_location import engine
 from node.store import Delete, Put, inspection, redofile, salvage
 from node.store.damage_reports import DatabaseDamagedError, report_damage
 from node.store.inspection import Inspection
 from node.store.integrity import DATA
 from node.store.repair_history import DAY_MS, REPAIRS, describe_failing_disk
+from node.store.rows import row_key
 from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files
 from node.upkeep.supervisor import TaskSupervisor
 from pipeline.clock import wall_ms
@@ -91,6 +93,26 @@ async def test_changed_vote_is_found_before_a_large_store_opens(home, monkeypatc
     flip_bit(home.store / DATA, VOTE, Random(1))
     assert await run(home) == INTACT
     assert alerts(home) == ["DataRepaired"]
+
+
+@pytest.mark.parametrize("writer", ["this release", "0.5.0"])
+@pytest.mark.parametrize("part", ["value", "key"])
+async def test_changed_hand_over_is_restored(home, writer, part):
+    hand_overs = {(key_of(number),): Random(-number - 1).randbytes(600) for number in range(150)}
+    async with open_store(home) if writer == "this release" else engine(home) as store:
+        await store.commit([Put("handovers", key, value) for key, value in hand_overs.items()])
+    if writer == "0.5.0":
+        await run(home)
+    last = (key_of(149),)
+    if part == "value":
+        flip_bit(home.store / DATA, hand_overs[last], Random(1))
+    else:
+        data = (home.store / DATA).read_bytes()
+        (home.store / DATA).write_bytes(data.replace(row_key("handovers", last), row_key("handovers", (key_of(151),))))
+    assert await run(home) == INTACT
+    assert alerts(home) == ["DataRepaired"]
+    async with open_store(home) as store:
+        assert {key: value async for key, value in store.scan("handovers")} == hand_overs
 
 
 async def test_failed_read_is_repaired_although_its_caller_handles_the_error(home):
