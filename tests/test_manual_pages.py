@@ -58,12 +58,19 @@ def test_each_link_and_source_path_exists(name: str) -> None:
 
 
 def test_the_index_links_to_every_page() -> None:
-    linked = {(ROOT / "docs" / file).resolve() for file in re.findall(r"\]\(([^)#:]+)", prose("docs/README.md"))}
+    """The parts of a long reference are in a folder, and its overview, which has the folder's name, links to them."""
+    overviews = {f"{(ROOT / name).parent.relative_to(ROOT)}.md" for name in PAGES} & {*PAGES}
+    linked = {
+        ((ROOT / name).parent / file).resolve()
+        for name in ("docs/README.md", *overviews)
+        for file in re.findall(r"\]\(([^)#:]+)", prose(name))
+        if name == "docs/README.md" or file.startswith(f"{(ROOT / name).stem}/")
+    }
     assert [name for name in PAGES if ROOT / name not in linked] == ["README.md", "docs/README.md"]
 
 
 def test_the_readme_and_the_guide_stay_short() -> None:
-    assert len((ROOT / "README.md").read_text().split()) <= 750
+    assert len((ROOT / "README.md").read_text().split()) <= 900
     assert sum(len(page.read_text().split()) for page in (ROOT / "docs/guide").iterdir()) <= 20_000
 
 

@@ -1,4 +1,4 @@
-"""The generator of docs/reference/commands.md, from the argument parser."""
+"""The generator of docs/reference/commands.md and of a page for each group of commands, from the argument parser."""
 
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -9,9 +9,14 @@ from node.exits import MEANINGS
 from node.runtime.entrypoint import STOP_GRACE_S
 from tools.reference._markdown import page, paragraph, table
 
+SOURCE: Final = "node/cli.py and node/commands"
 INTRODUCTION: Final = """
-This page describes every command of `lucid-node`. The same text is available from `lucid-node COMMAND --help` and,
-after installation, `man lucid-node-COMMAND`. Settings are described in the [configuration reference](configuration.md).
+This page lists the commands of `lucid-node`, and what they have in common. Each name leads to the command's options and
+examples, which are also available from `lucid-node COMMAND --help` and, after installation, `man lucid-node-COMMAND`.
+Settings are described in the [configuration reference](configuration.md).
+"""
+GROUP_INTRODUCTION: Final = """
+The [command reference](../commands.md) lists the other commands, the global options and the exit codes.
 """
 CONVENTIONS: Final = f"""
 - **JSON.** With `--json`, the last line of standard output is one JSON object. Keys are in snake_case, bytes are
@@ -65,30 +70,40 @@ VERIFY_FIELDS: Final = (
 )
 SEE_ALSO: Final[Mapping[str, str]] = {
     "lucid-node verify": table(("field of `verify --json`", "meaning"), VERIFY_FIELDS),
-    "lucid-node doctor": "Each finding has a code, which the [`doctor` reference](doctor.md) explains.",
-    "lucid-node sandbox": "See also [the simulator's README](../../node/testbed/sandbox/README.md).",
+    "lucid-node doctor": "Each finding has a code, which the [`doctor` reference](../doctor.md) explains.",
+    "lucid-node sandbox": "See also [the simulator's README](../../../node/testbed/sandbox/README.md).",
 }
 
 
 def pages() -> dict[str, str]:
     program = parser()
     blocks = [INTRODUCTION]
+    groups = {}
     for section in program.sections():
         if section.lists_commands:
-            blocks.append(_command_table(program, section))
+            file = f"commands/{section.title.replace(',', '').replace(' ', '-')}.md"
+            blocks.append(_command_table(program, section, file))
+            groups[f"docs/reference/{file}"] = _group_page(program, section)
     blocks += ["## Global options", "These options are accepted both before and after the name of a command."]
     blocks += [_option_table(section) for section in reversed(program.sections()) if not section.lists_commands]
     blocks += ["## Exit codes", table(("code", "meaning"), [(str(code), text) for code, text in MEANINGS.items()])]
     blocks += ["## Conventions", CONVENTIONS]
-    for top in program.commands:
+    return {"docs/reference/commands.md": page("Command reference", SOURCE, blocks), **groups}
+
+
+def _group_page(program: CommandParser, section: HelpSection) -> str:
+    by_name = {top.prog: top for top in program.commands}
+    blocks = [GROUP_INTRODUCTION, _command_table(program, section)]
+    for name, _ in section.rows:
+        top = by_name[f"{program.prog} {name}"]
         for command in top.walk():
             blocks += _describe(command, "##" if command is top else "###")
-    return {"docs/reference/commands.md": page("Command reference", "node/cli.py and node/commands", blocks)}
+    return page(f"Commands: {section.title}", SOURCE, blocks)
 
 
-def _command_table(parent: CommandParser, section: HelpSection) -> str:
+def _command_table(parent: CommandParser, section: HelpSection, file: str = "") -> str:
     anchor = parent.prog.replace(" ", "-")
-    rows = [(f"[`{name}`](#{anchor}-{name})", summary) for name, summary in section.rows]
+    rows = [(f"[`{name}`]({file}#{anchor}-{name})", summary) for name, summary in section.rows]
     return table((section.title, "description"), rows)
 
 
