@@ -1,4 +1,4 @@
-"""`python -m tests.desktops`, used as docs/internals/contributing.md shows."""
+"""`python -m tests.desktops`, used as docs/internals/testing.md shows."""
 
 import shlex
 import subprocess

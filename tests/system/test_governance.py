@@ -1,5 +1,5 @@
-"""The walkthrough of docs/reference/network.md on a devnet: a proposal made with commands changes when blocks are
-published.
+"""The walkthrough of docs/reference/network-upgrades.md on a devnet: a proposal made with commands changes when
+blocks are published.
 """
 
 import signal

@@ -35,6 +35,7 @@ REFRESH: Final = "LUCID_REFRESH_MANUAL" in os.environ
 WEB_ADDRESS: Final = "127.0.0.1:8080"
 INIT: Final = "lucid-node init --insecure-plaintext-keys"  # a passphrase costs CPU time in every later command
 RECORD: Final = "echo 'any bytes' | lucid-node record --input -"
+BACK_UP: Final = "mkdir -p usb/lucid && lucid-node backup --to usb/lucid"
 JOIN: Final = f"{INIT} --network club.network"
 RECORD_SCREEN: Final = "lucid-node record --duration 1s"
 CREATE: Final = "lucid-node network create club --mode sandbox --out club.network --replicas-gb 1"
@@ -80,13 +81,13 @@ PREREQUISITES: Final = {
     "docs/reference/alerts.md": Prerequisites(
         (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
     ),
-    "docs/reference/backups.md": Prerequisites(
-        (("", INIT), ("", "mkdir -p usb/lucid && lucid-node backup --to usb/lucid"))
-    ),
+    "docs/reference/backup-destinations.md": Prerequisites((("", INIT), ("", BACK_UP))),
+    "docs/reference/backups.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
     "docs/reference/keys.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
     "docs/reference/network.md": Prerequisites((("alice", INIT), ("bob", INIT), ("alice", CREATE))),
     "docs/reference/recording.md": Prerequisites((("", INIT),), display=True, sound=True),
     "docs/reference/recovery.md": Prerequisites((("", INIT), ("", RECORD), ("", "rm ~/.lucid/store/data.mdb"))),
+    "docs/reference/restore.md": Prerequisites((("", "lucid-node init"), ("", RECORD), ("", BACK_UP))),
     "docs/reference/search.md": Prerequisites((("", INIT), ("", RECORD), ("", 'lucid-node label last "Invoice run"'))),
     "docs/reference/sharing.md": Prerequisites(
         (("owner", JOIN), ("guest", JOIN), ("owner", RUN), ("guest", RUN)), display=True, network=True
@@ -95,6 +96,7 @@ PREREQUISITES: Final = {
         (("", "lucid-netsim run bootstrap --nodes 10 --minutes 15 --out report"),)
     ),
     "docs/reference/storage.md": Prerequisites((("", INIT), ("", RECORD))),
+    "docs/reference/voters.md": Prerequisites((("", JOIN), ("", RUN)), network=True),
     "docs/reference/web.md": Prerequisites(
         (("", JOIN), ("", RUN), ("", "echo 'staple gun mystery' > ann.passphrase")), network=True
     ),
