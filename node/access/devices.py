@@ -77,6 +77,11 @@ class DeviceDesktop:
     storage_bytes: Annotated[int | None, Added()] = None
     """How much the sandbox may store, or None for the default limit."""
 
+    @property
+    def has_sandbox(self) -> bool:
+        """Whether there is a virtual desktop, and it runs in a sandbox."""
+        return self.is_sandboxed and self.choice is not DesktopChoice.LOGIN
+
 
 @dataclass(frozen=True, slots=True)
 class AccessDevice:
@@ -105,6 +110,11 @@ class AccessDevice:
     """Whether each visit waits until the owner admits it."""
     idle_s: Annotated[int | None, Added()] = None
     """The seconds without input after which a visit ends, or None for no limit."""
+
+    @property
+    def transfers_files(self) -> bool:
+        """Whether it may upload or download."""
+        return bool({"upload", "download"} & {*self.rights})
 
 
 @dataclass(frozen=True, slots=True)

@@ -460,6 +460,11 @@ def downloads() -> Path:
     return own / "Downloads"
 
 
+def user_transfers() -> Path:
+    """Return the directory with the transferred files of the devices that work as this user."""
+    return _user_home() / "Transfers"
+
+
 def _user_config() -> Path:
     return Path(os.environ.get("XDG_CONFIG_HOME") or _user_home() / ".config")
 

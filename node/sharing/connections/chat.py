@@ -54,11 +54,11 @@ class Chat:
             for line in self._lines:
                 guest.enqueue(SharingMessageKind.CHAT, line)
 
-    def post(self, sender: Guest | None, text: str) -> None:
-        """Send a line from a guest, or from the owner, to everyone."""
+    def post(self, sender: Guest | None, text: str, *, is_notice: bool = False) -> None:
+        """Send a line from a guest, or from the owner's side, to everyone. A notice is written by the machine."""
         self._count += 1
         author = {"from": "owner", "name": ""} if sender is None else {"from": sender.node.hex(), "name": sender.name}
-        line = {"n": self._count, "at": self._now(), **author, "text": text}
+        line = {"n": self._count, "at": self._now(), **author, "text": text, **({"notice": True} if is_notice else {})}
         self._lines.append(line)
         if sender is not None:
             for listener in self._listeners:

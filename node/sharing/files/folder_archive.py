@@ -9,7 +9,7 @@ import stat
 import time
 import zipfile
 from collections.abc import Callable, Generator, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -54,6 +54,16 @@ class _ArchivedFile(NamedTuple):
     identity: _Identity
 
 
+class FolderChanges(NamedTuple):
+    """The number of a folder's entries that its archive lacks, or has under another name.
+
+    A directory counts as one, whatever it contains.
+    """
+
+    omitted: int = 0
+    renamed: int = 0
+
+
 class _Output:
     """A stream that collects what zipfile writes. It cannot seek, so zipfile never revises a header."""
 
@@ -72,7 +82,7 @@ class _Output:
 
 
 class FolderArchive:
-    """The archive of one subdirectory, without links, special files, dotfiles and forbidden files.
+    """The archive of one subdirectory, without links, special files, dotfiles, forbidden files and empty directories.
 
     All methods block.
     """
@@ -85,7 +95,10 @@ class FolderArchive:
         self._root = root
         self._refusal = refusal
         self._examined = 0
+        self._omitted = 0
+        self._renamed = int(clean(name) != name)
         self._members = list(self._walk((name,), clean(name)))
+        self.changes = FolderChanges(self._omitted, self._renamed)
         self.files = len(self._members)
         self.size = _END_BYTES + sum(
             _ENTRY_BYTES + 2 * len(member.name.encode()) + member.identity.size for member in self._members
@@ -125,13 +138,17 @@ class FolderArchive:
         if len(path) > DEPTH_MAX:
             raise FileRefusedError(f"a folder is limited to {DEPTH_MAX} levels: ask the owner to pack it into a file")
         taken = set[str]()
-        for name, status in self._list(path):
+        entries = self._list(path)
+        self._omitted += not entries
+        for name, status in entries:
             is_directory = stat.S_ISDIR(status.st_mode)
-            if not is_directory and not self._may_include(name, status):
+            if name.startswith(".") or not (is_directory or self._may_include(name, status)):
+                self._omitted += 1
                 continue
             candidates = free_names(clean(name), has_extension=not is_directory)
             portable = next(candidate for candidate in candidates if candidate not in taken)
             taken.add(portable)
+            self._renamed += portable != name
             if is_directory:
                 yield from self._walk((*path, name), f"{prefix}/{portable}")
             else:
@@ -142,7 +159,7 @@ class FolderArchive:
         return stat.S_ISREG(status.st_mode) and not any(self._refusal(text, status.st_size) for text in spellings)
 
     def _list(self, path: tuple[str, ...]) -> list[tuple[str, os.stat_result]]:
-        """Return the visible entries of a directory, sorted by name."""
+        """Return the entries of a directory, sorted by name."""
         stats = dict[str, os.stat_result]()
         with closing(open_directory(self._root, path)) as directory, os.scandir(directory.descriptor) as entries:
             for entry in entries:
@@ -151,7 +168,7 @@ class FolderArchive:
                     raise FileRefusedError(
                         f"a folder is limited to {ENTRIES_MAX:,} entries: ask the owner to pack it into a file"
                     )
-                if not entry.name.startswith("."):
+                with suppress(FileNotFoundError):  # a program has just removed its temporary file
                     stats[entry.name] = entry.stat(follow_symlinks=False)
         return sorted(stats.items())
 
