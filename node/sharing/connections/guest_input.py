@@ -10,10 +10,10 @@ import trio
 from consensus.ids import NodeId
 from node.sharing.connections.guest_rights import INPUT
 from node.sharing.connections.guests import Guest
-from node.sharing.input.events import DesktopState, InputEvent, InputRefusedError, parse_actions
-from node.sharing.input.injector import InputInjector
+from node.sharing.input.events import DesktopState, InputEvent, InputRefusedError, Stamp, parse_actions
+from node.sharing.input.injector import STALL_S, InputInjector
 from node.sharing.input.input_queue import AGE_MAX_S, INTERRUPTED, LATE_S, NOT_ON_CLIPBOARD, Apply, InputQueue, Lose
-from node.sharing.input.input_stream import FETCH, InputStream, Stamp, UnnumberedStream
+from node.sharing.input.input_stream import FETCH, InputStream, UnnumberedStream
 from node.sharing.protocol import BadMessageError, SharingMessageKind
 from pipeline.proofs.rights import CONTROL, Right
 from pipeline.sources.x11.display import DisplayClosedError
@@ -177,18 +177,23 @@ class GuestInput:
         try:
             while True:
                 wakeup = self._wakeups[guest] = trio.Event()
-                if await self.deliver(guest):
+                if await self._deliver_due(guest):
                     progressed_at = trio.current_time()
-                shortest, longest = POLL_S
-                delay = max(shortest, min((trio.current_time() - progressed_at) / 8, longest))
-                with trio.move_on_after(delay if self._is_pending(guest) else inf):
+                with trio.move_on_at(self._next_attempt(guest, progressed_at)):
                     await wakeup.wait()
         finally:
             del self._wakeups[guest]
             self._reported.pop(guest, None)
 
-    async def deliver(self, guest: Guest) -> bool:
-        """Apply a guest's input until the rest has to wait, and return whether any was. Raises BadMessageError."""
+    async def deliver(self, guest: Guest) -> None:
+        """Apply a leaving guest's input until the rest has to wait for the desktop. Raises BadMessageError."""
+        await self._deliver_due(guest)
+        while self._is_pending(guest) and (due_at := self._streams[guest.node].pauses.due_at) > trio.current_time():
+            await trio.sleep_until(due_at)
+            await self._deliver_due(guest)
+
+    async def _deliver_due(self, guest: Guest) -> bool:
+        """Apply a guest's input until the rest has to wait, and return whether any was."""
         has_progressed = False
         is_due = self._is_pending(guest) or (guest in self._desktop.guests and self._has_control(guest))
         while is_due:
@@ -197,6 +202,14 @@ class GuestInput:
                     break
             has_progressed, is_due = True, self._is_pending(guest)
         return has_progressed
+
+    def _next_attempt(self, guest: Guest, progressed_at: float) -> float:
+        if not self._is_pending(guest):
+            return inf
+        now, due_at = trio.current_time(), self._streams[guest.node].pauses.due_at
+        shortest, longest = POLL_S
+        poll_at = now + max(shortest, min((now - progressed_at) / 8, longest))
+        return min(poll_at, due_at) if due_at > now else poll_at
 
     def _has_control(self, guest: Guest) -> bool:
         return bool(CONTROL & self._desktop.grants.held(guest.node))
@@ -208,10 +221,14 @@ class GuestInput:
     async def _step(self, guest: Guest) -> bool:
         if self._drag_refusal():
             await self.release()
+        asked_at = trio.current_time()
         try:
             state = await self._in_thread(self._injector.observe)  # a desktop that hangs blocks here, while input ages
         except DisplayClosedError:  # the recorder ends the session, and says why
             state = DesktopState(is_visible=False)
+        if (halted_s := trio.current_time() - asked_at) > STALL_S:
+            for waiting in self._streams.values():
+                waiting.pauses.postpone(halted_s)
         self.queue.observe(state, trio.current_time())
         if (stream := self._streams.get(guest.node)) is None or guest not in self._desktop.guests:
             return False

@@ -1,6 +1,6 @@
 """The events of a guest's input, and what a desktop reports to the queue that delivers them."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from Xlib import XK
@@ -34,6 +34,27 @@ class DesktopState(NamedTuple):
     """Whether the guest's video shows the screen as it is."""
     is_settled: bool = True
     """Whether the window manager has handled the last click or shortcut."""
+
+
+class Stamp(NamedTuple):
+    """The circumstances of one entry. Times are in seconds, on the desktop's clock except for `made_at`."""
+
+    arrived_at: float
+    seen_at: float
+    """When the frame that the guest saw was recorded. The input cannot be older."""
+    refusals: Mapping[Right, str]
+    """Why each right could not be used on arrival. A later grant does not revive the input."""
+    held: set[Right]
+    made_at: float | None = None
+    shown_s: float = 0.0
+    """How old that frame was when the guest acted, at least. Video that stalls or lags does not make input older."""
+    waived: frozenset[Right] = frozenset()
+    """The rights whose events are ignored without a loss."""
+
+    @property
+    def time(self) -> float:
+        """The time by which intervals between entries are measured. For an older viewer that is the arrival."""
+        return self.arrived_at if self.made_at is None else self.made_at
 
 
 class InputEvent(NamedTuple):
@@ -71,6 +92,11 @@ class InputEvent(NamedTuple):
     def is_character(self) -> bool:
         """Whether it is a key that only types text."""
         return self.kind == "k" and bool(self.values[0]) and not self.is_command_key
+
+    @property
+    def is_typing(self) -> bool:
+        """Whether it types a character or deletes the last one."""
+        return self.is_character or self == ("k", (XK.XK_BackSpace, ""))
 
     @property
     def is_paste_key(self) -> bool:

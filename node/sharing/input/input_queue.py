@@ -1,8 +1,8 @@
 """Decides whether a guest's next input event is applied, waits, or is lost. It does no I/O and reads no clock.
 
-The desktop applies a prefix of what each guest did: in order, once, and within AGE_MAX_S. After a loss it applies
-nothing more of that guest's input until the guest continues. `node.sharing.connections.guest_input` carries out the
-decisions.
+The desktop applies a prefix of what each guest did: in order, once, with its pauses, and within AGE_MAX_S. After a
+loss it applies nothing more of that guest's input until the guest continues. `node.sharing.connections.guest_input`
+carries out the decisions.
 """
 
 from collections import OrderedDict
@@ -12,8 +12,9 @@ from math import dist, inf
 from typing import Final, NamedTuple
 
 from node.sharing.clipboards.clipboard import TEXT_BYTES_MAX
-from node.sharing.input.events import DesktopState, InputEvent
-from node.sharing.input.input_stream import BREAK, END, FETCH, RESUME_S, SETTLE, InputStream, Stamp, UnnumberedStream
+from node.sharing.input.events import DesktopState, InputEvent, Stamp
+from node.sharing.input.input_stream import BREAK, END, FETCH, RESUME_S, SETTLE, InputStream, UnnumberedStream
+from node.sharing.input.pauses import NEAR_PIXELS, PAUSE_MAX_S, TYPING_S
 from pipeline.proofs.rights import Right
 
 AGE_MAX_S: Final = 20.0
@@ -22,7 +23,7 @@ UPLOAD_AGE_MAX_S: Final = 120.0
 """The same for input that has waited for the upload of a pasted image or of pasted files."""
 LATE_S: Final = 2.0
 """Older input was held up: even a still desktop sends a frame every 500 ms."""
-REACTION_S: Final = 3.0
+REACTION_S: Final = PAUSE_MAX_S
 """A change of focus this soon after a guest's click or command key is taken to be its effect."""
 OLDER_VIEWER_GAP_S: Final = 3.0
 """Viewers up to release 0.4.0 discard the keys of a longer gap."""
@@ -31,7 +32,8 @@ SPLIT_CLICK_S: Final = 0.4
 """GTK and Qt take presses that are further apart for single clicks."""
 SEPARATE_CLICKS_S: Final = 1.0
 """Presses this far apart are single clicks with any usual setting."""
-NEAR_PIXELS: Final = 8
+LONG_PRESS_S: Final = 1.0
+"""A button that is down for this much longer than the guest held it has repeated, or has opened a menu."""
 BATCH_KEYS: Final = 32
 """The number of waiting characters that are typed after one look at the desktop."""
 
@@ -44,6 +46,7 @@ INTERRUPTED: Final = "input was blocked meanwhile"
 NO_VIDEO: Final = "there was no live video of the desktop"
 NO_KEY: Final = "no key can type one of the characters"
 SPLIT_CLICK: Final = "a delay split a double click"
+STRETCHED_CLICK: Final = "a delay turned a click into a long press"
 NOT_ON_CLIPBOARD: Final = "what was pasted did not reach the desktop's clipboard"
 TOO_LONG: Final = f"the clipboard accepts up to {TEXT_BYTES_MAX // 1000} kB of text"
 
@@ -122,6 +125,8 @@ class InputQueue:
             self._focus_moved_at = now
         if not state.is_settled:
             self._commanded_at = now
+        if self._actor:
+            self._actor.pauses.note_desktop(now, is_busy=not (state.is_settled or self.dragging))
         if was_owner:
             self._pointer = None
         self._state, self._observed_at = state, now
@@ -139,6 +144,10 @@ class InputQueue:
             self._note_button(stream, event, now)
         elif event.kind == "k":
             self._press = None
+        if event is FETCH:
+            stream.pauses.restart(now)
+        elif step.is_queued:
+            stream.pauses.note_applied(*stream.waiting[0], now)
         if step.is_queued:
             stream.advance()
 
@@ -177,6 +186,8 @@ class InputQueue:
             elif event is SETTLE:
                 break
             elif self._is_hover(stream, event):
+                if self._is_early(stream, now):
+                    break
                 stream.has_moved = False
                 return Apply(event)
             elif reason := refusal or _defect(stream, event) or self._obstacle(stream, event, stamp, now):
@@ -194,11 +205,14 @@ class InputQueue:
 
         Key by key, a busy machine types no faster than the guest does, and so would never catch up after a stall.
         """
-        keysyms = list[int]()
+        keysyms, previous = list[int](), stream.waiting[0][1]
         for event, stamp in islice((item for item in stream.waiting if item[0] is not END), BATCH_KEYS):
             if not event.is_character or stamp.refusals[event.right] or self._obstacle(stream, event, stamp, now):
                 break
+            if stamp.time - previous.time >= TYPING_S:
+                break
             keysyms.append(event.values[0])
+            previous = stamp
         return keysyms
 
     def has_expired(self, stream: InputStream, now: float) -> bool:
@@ -235,6 +249,8 @@ class InputQueue:
             return NO_VIDEO
         if _is_too_old(stream, event, stamp, now):
             return TOO_OLD
+        if self._stretches_click(stream, event, stamp, now):
+            return STRETCHED_CLICK
         if stamp.seen_at < self._owner_acted_at:
             return OWNER_MOVED_ON
         if stamp.seen_at < self._acted_at and stream is not self._actor:
@@ -246,7 +262,7 @@ class InputQueue:
 
     def _must_wait(self, stream: InputStream, now: float) -> bool:
         event = stream.waiting[0][0]
-        if self._has_gap or self._is_taken(stream):
+        if self._has_gap or self._is_taken(stream) or self._is_early(stream, now):
             return True
         interval = self._click_interval(stream)
         if self._press and interval is not None:
@@ -255,6 +271,16 @@ class InputQueue:
             if now < self._press.applied_at + min(interval, SEPARATE_CLICKS_S):
                 return True
         return not self._state.is_settled and (event.is_press or event.right is not Right.MOUSE)
+
+    def _is_early(self, stream: InputStream, now: float) -> bool:
+        """Return whether the guest's pause before the first waiting event has yet to pass."""
+        event, stamp = stream.waiting[0]
+        keeps_rest = event.kind != "m" or not stream.is_only_hovering()
+        stream.pauses.schedule(event, stamp, is_held=stream is self.dragging, keeps_rest=keeps_rest)
+        press = self._press_continued_by(stream, event)
+        if press and stamp.time - press.made_at <= DOUBLE_CLICK_S:  # any wait could split a double click
+            return False
+        return now < stream.pauses.due_at
 
     def _aimed(self, stream: InputStream, now: float) -> Apply | Lose:
         """Return the step for an event that is due, which first needs the pointer to be where the guest had it."""
@@ -274,13 +300,26 @@ class InputQueue:
 
     # ------------------------------------------------------------------ clicks
 
+    def _press_continued_by(self, stream: InputStream, event: InputEvent) -> _Press | None:
+        """Return the last press if an event is a movement, or a use of the same button, at the same spot."""
+        press, aim = self._press, event if event.kind == "m" else stream.aim
+        if not (press and aim and stream is self._actor):
+            return None
+        is_same = event.kind == "m" or (event.kind == "b" and event.values[0] == press.button)
+        return press if is_same and dist(aim.values, press.position) <= NEAR_PIXELS else None
+
     def _click_interval(self, stream: InputStream) -> float | None:
         """Return how long after the last press the guest made the waiting one, if both could form a double click."""
-        (event, stamp), press = stream.waiting[0], self._press
-        if not (event.is_press and press and stream.aim and stream is self._actor) or stamp.made_at is None:
-            return None
-        is_same = event.values[0] == press.button and dist(stream.aim.values, press.position) <= NEAR_PIXELS
-        return stamp.made_at - press.made_at if is_same else None
+        event, stamp = stream.waiting[0]
+        press = self._press_continued_by(stream, event)
+        return stamp.time - press.made_at if press and event.is_press else None
+
+    def _stretches_click(self, stream: InputStream, event: InputEvent, stamp: Stamp, now: float) -> bool:
+        press = self._press_continued_by(stream, event)
+        if not press or event.kind != "b" or event.is_press:
+            return False
+        held_s = (now if self._has_gap else stamp.arrived_at) - press.applied_at
+        return held_s > stamp.time - press.made_at + LONG_PRESS_S
 
     def _repeats_click(self, stream: InputStream) -> bool:
         interval = self._click_interval(stream)

@@ -4,22 +4,25 @@ A loss closes the stream's epoch, and the rest of that epoch is refused. Nothing
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from itertools import islice
 from math import inf
 from typing import Final, NamedTuple
 
-from node.sharing.input.events import InputEvent
+from node.sharing.input.events import InputEvent, Stamp
+from node.sharing.input.pauses import REST_S, Pauses
 from pipeline.proofs.rights import CONTROL, Right
 
 WAITING_MAX: Final = 600_000
 """Maximum events and pasted characters that wait, which is more than two of the longest messages contain."""
 LOOKAHEAD: Final = 500
-"""The number of upcoming keys that one keymap change provides for."""
+"""The number of upcoming events that are examined, for example so that one keymap change provides for their keys."""
 NOTICE_S: Final = 1.0
 """A click that arrives sooner after a loss was made before the guest could know of it."""
 RESUME_S: Final = 5.0
 """A guest without a Continue button who stops typing for this long is taken to have noticed a loss."""
+HOVERING_S: Final = 6.0
+"""How much hovering before an action keeps its rests. It is enough to pass through three submenus."""
 CLOCK_DRIFT: Final = 0.001
 """How much faster than the desktop's clock a viewer's may run."""
 
@@ -35,22 +38,6 @@ END: Final = InputEvent("end", ())
 """The end of an entry."""
 BREAK: Final = InputEvent("break", ())
 """The position at which input is missing."""
-
-
-class Stamp(NamedTuple):
-    """The circumstances of one entry. Times are in seconds, on the desktop's clock except for `made_at`."""
-
-    arrived_at: float
-    seen_at: float
-    """When the frame that the guest saw was recorded. The input cannot be older."""
-    refusals: Mapping[Right, str]
-    """Why each right could not be used on arrival. A later grant does not revive the input."""
-    held: set[Right]
-    made_at: float | None = None
-    shown_s: float = 0.0
-    """How old that frame was when the guest acted, at least. Video that stalls or lags does not make input older."""
-    waived: frozenset[Right] = frozenset()
-    """The rights whose events are ignored without a loss."""
 
 
 class Loss(NamedTuple):
@@ -70,6 +57,7 @@ class InputStream:
         self.name = name
         self.opened_at = self.heard_at = now
         self.waiting = deque[tuple[InputEvent, Stamp]]()
+        self.pauses = Pauses()
         self.epoch = self.applied = self._received = self._partial = self._size = 0
         self.lost = ""
         """Why the epoch is closed; empty while it is open."""
@@ -143,6 +131,7 @@ class InputStream:
         loss = self.count_waiting(reason)
         self.aim = next((event for event, _ in reversed(self.waiting) if event.kind == "m"), self.aim)
         self.waiting.clear()
+        self.pauses = Pauses()
         self.lost, self.heard_at, self._size = reason, now, 0
         self.missing = self.interruption = self.pasted = ""
         return loss
@@ -151,6 +140,15 @@ class InputStream:
         """Return what discarding the waiting input would lose."""
         keys = sum(event.kind == "k" for event, _ in self.waiting)
         return Loss(reason, keys, sum(event.is_press for event, _ in self.waiting))
+
+    def is_only_hovering(self) -> bool:
+        """Return whether so much mere movement is waiting that its beginning does not lead up to an action."""
+        seconds, previous = 0.0, self.waiting[0][1].time
+        for event, stamp in islice(self.waiting, LOOKAHEAD):
+            seconds, previous = seconds + min(stamp.time - previous, REST_S), stamp.time
+            if seconds > HOVERING_S or (event.kind != "m" and event is not END):
+                break
+        return seconds > HOVERING_S
 
     def coming_keysyms(self) -> list[int]:
         """Return the keys that follow the first waiting event."""

@@ -23,10 +23,10 @@ from node.sharing.input.injector import (
     may_move_focus,
     wheel_buttons,
 )
-from node.sharing.input.input_queue import NEAR_PIXELS
 from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.layouts import composition
 from node.sharing.input.owner_activity import OwnerActivity
+from node.sharing.input.pauses import NEAR_PIXELS
 from node.sharing.input.x11_barrier import XBarrier
 from node.sharing.input.x11_keyboard import XKeyboard
 from pipeline.sources.activity.audit_buffer import key_class

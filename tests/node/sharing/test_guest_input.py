@@ -15,6 +15,7 @@ from node.sharing.connections.guests import Guest
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.input import input_queue, input_stream
 from node.sharing.input.events import BUTTONS_MAX, COORDINATE_MAX, STEPS_MAX, DesktopState
+from node.sharing.input.pauses import PAUSE_MAX_S
 from node.sharing.input.rdp_gate import Presses, RdpGate
 from node.sharing.protocol import BadMessageError, SharingMessage
 from node.sharing.protocol import SharingMessageKind as Kind
@@ -149,6 +150,7 @@ async def test_short_delay_loses_nothing(begin, end, autojump_clock):
         assert (stage.typed, viewer.last[Kind.APPLIED]["applied"]) == ("", 0)
         end(stage)
         await viewer.do(["t", "b"])
+        await trio.sleep(PAUSE_MAX_S)
         assert stage.devices.done == [*CLICK, ["t", "a"], ["t", "b"]]
         assert (viewer.last[Kind.APPLIED]["applied"], stage.losses) == (2, [])
 

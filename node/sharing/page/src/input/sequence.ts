@@ -125,7 +125,9 @@ export class InputSequence {
       if (action[0] === "b" && action[2]) this.pressed.add(action[1])
       else if (action[0] === "b") this.pressed.delete(action[1])
     }
-    if (isHover && this.unsent.at(-1)?.isHover) this.unsent.pop()
+    // The pointer's path and its rests open submenus, so movements are merged only once they would arrive too late.
+    const isOverdue = at - (this.unsent[0]?.at ?? at) > RESERVED_MS
+    if (isHover && isOverdue && this.unsent.at(-1)?.isHover) this.unsent.pop()
     for (const part of divide(actions)) this.append({ at, seen: this.frame.number, actions: part, isHover })
   }
 

@@ -1,0 +1,95 @@
+"""Decides how long an input event waits, so that a delay does not remove the pause that the guest made before it.
+
+Programs give meaning to time: a window opens, a submenu unfolds, Escape stops being Alt. No list of such cases is
+complete, so every interval is kept, except those within fluent typing and within a fast movement of the pointer.
+Nothing here does I/O or reads a clock.
+"""
+
+from math import dist, inf
+from typing import Final, NamedTuple
+
+from Xlib import XK
+
+from node.sharing.input.events import InputEvent, Stamp
+
+PAUSE_MAX_S: Final = 4.0
+"""The longest pause that is kept after a key, a click or the wheel. A held button keeps its whole time."""
+REST_S: Final = 2.0
+"""The same after a movement, which is enough for a submenu or a tooltip."""
+TYPING_S: Final = 0.4
+"""A shorter interval between two characters is no pause. Qt's type-ahead search starts again after this time."""
+FLIGHT_S: Final = 0.1
+"""A pointer that covers more than NEAR_PIXELS within this time is only passing."""
+NEAR_PIXELS: Final = 8
+PUNCTUAL_S: Final = 0.1
+"""An event that is no later than this counts as on time, or the time that each takes to apply would add up."""
+UNSEEN_SHARE: Final = 0.97
+"""The part of a pause that is kept, so that even input without a break catches up."""
+SEEN_SHARE: Final = 0.9
+"""The same if the guest's picture already showed the earlier input. A guest who waits for it only repeats the delay."""
+
+
+class _Mark(NamedTuple):
+    event: InputEvent
+    made_at: float
+    applied_at: float
+
+
+class Pauses:
+    """The last action and the last movement of one guest, from which the next event is timed."""
+
+    def __init__(self) -> None:
+        self.due_at = -inf
+        """When the event that was scheduled last may be applied."""
+        self._action: _Mark | None = None
+        self._movement: _Mark | None = None
+        self._has_settled = True
+        self._was_busy = False
+
+    def schedule(self, event: InputEvent, stamp: Stamp, *, is_held: bool, keeps_rest: bool) -> None:
+        """Set `due_at`. `is_held` says that the guest holds a button down."""
+        self.due_at = stamp.arrived_at
+        for mark, longest in ((self._action, PAUSE_MAX_S), (self._movement, REST_S * keeps_rest)):
+            if mark:
+                pause = stamp.time - mark.made_at if is_held else min(_kept(mark, event, stamp), longest)
+                self.due_at = max(self.due_at, mark.applied_at + pause)
+
+    def note_applied(self, event: InputEvent, stamp: Stamp, now: float) -> None:
+        """Note that the scheduled event has been applied."""
+        is_escape = event.kind == "k" and event.values[0] == XK.XK_Escape  # terminals time it in milliseconds
+        is_punctual = 0 <= now - self.due_at <= PUNCTUAL_S and not is_escape
+        mark = _Mark(event, stamp.time, self.due_at if is_punctual else now)
+        if event.kind == "m":
+            self._movement = mark
+        else:
+            self._action, self._movement = mark, None
+            self._has_settled = self._was_busy = False
+
+    def note_desktop(self, now: float, *, is_busy: bool) -> None:
+        """Start the pause after an action only when the desktop has handled that action."""
+        if not self._has_settled and (is_busy or self._was_busy):
+            self.restart(now)
+        self._has_settled |= not is_busy
+        self._was_busy = is_busy
+
+    def restart(self, now: float) -> None:
+        """Note that the last action has taken until now."""
+        if self._action:
+            self._action = self._action._replace(applied_at=max(self._action.applied_at, now - PUNCTUAL_S))
+
+    def postpone(self, seconds: float) -> None:
+        """Note a time in which the desktop stood still, and which is therefore no part of a pause."""
+        self._action, self._movement = (
+            mark and mark._replace(applied_at=mark.applied_at + seconds) for mark in (self._action, self._movement)
+        )
+
+
+def _kept(mark: _Mark, event: InputEvent, stamp: Stamp) -> float:
+    """Return the part of the interval between two events that can carry meaning."""
+    interval, is_seen = stamp.time - mark.made_at, stamp.seen_at > mark.applied_at
+    if mark.event.is_typing and event.is_typing and (is_seen or interval < TYPING_S):
+        return interval - TYPING_S  # so that jitter does not slow down the echo of a slow typist
+    is_flight = mark.event.kind == event.kind == "m" and dist(mark.event.values, event.values) > NEAR_PIXELS
+    if is_flight and interval < FLIGHT_S:
+        return 0.0
+    return interval * (SEEN_SHARE if is_seen else UNSEEN_SHARE)
