@@ -118,6 +118,9 @@ class Machine:
         self._clipboard = content
         return True
 
+    async def expect_paste(self, *, has_other_uses):
+        pass
+
     async def wait_until_pasted(self):
         """Like the real clipboards, withdraw the content after a timeout or a cancellation."""
         try:

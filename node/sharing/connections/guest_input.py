@@ -252,6 +252,8 @@ class GuestInput:
         """Apply an event or the batch that it starts, and return how many are done. Raises InputRefusedError."""
         desktop = self._desktop
         desktop.broadcast.note_input()
+        if event is not FETCH and not await desktop.pastes.prepare(guest.node, event):
+            return 0
         if event is FETCH:
             try:
                 is_fetched = await desktop.clipboard.wait_until_pasted()
