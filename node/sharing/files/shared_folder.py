@@ -34,7 +34,7 @@ from node.sharing.files.file_transfer import (
     send_file,
 )
 from node.sharing.files.filenames import clean, free_names
-from node.sharing.files.folder_archive import FolderArchive
+from node.sharing.files.folder_archive import FolderArchive, FolderChanges
 from node.sharing.files.folder_uploads import FolderUploads
 from node.sharing.files.transfer_account import AuditedTransfer
 from node.sharing.files.transfer_storage import DownloadContent, FileDownload, ImageUpload, PartialUpload
@@ -66,13 +66,14 @@ class ListedFile(NamedTuple):
 
     name: str
     size: int
-    is_folder: bool = False
+    changes: FolderChanges | None = None
+    """How a folder's archive differs from the folder. A file has none."""
 
 
 def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
     """Build the list of downloadable files. If it is truncated, `more` in its last entry counts the omitted files."""
     entries: list[dict[str, object]] = [
-        {"name": file.name, "size": file.size, **({"folder": True} if file.is_folder else {})}
+        {"name": file.name, "size": file.size, **({"folder": True, **file.changes._asdict()} if file.changes else {})}
         for file in listing[:LISTED_MAX]
     ]
     if len(listing) > LISTED_MAX:
@@ -171,8 +172,8 @@ class SharedFiles:
         for name, (entry, about) in self._entries().items():
             if not stat.S_ISDIR(about.st_mode):
                 files.append((-about.st_mtime, ListedFile(name, about.st_size)))
-            elif (size := self._archive_size(entry)) is not None:
-                files.append((-about.st_mtime, ListedFile(name, size, is_folder=True)))
+            elif folder := self._list_folder(name, entry):
+                files.append((-about.st_mtime, folder))
         return [listed for _, listed in sorted(files)]
 
     def _entries(self) -> dict[str, tuple[str, os.stat_result]]:
@@ -189,13 +190,13 @@ class SharedFiles:
     def _file_refusal(self, name: str, size: int) -> str:
         return file_refusal(self._desktop.policy, name, size)
 
-    def _archive_size(self, name: str) -> int | None:
-        """Return the size of a subdirectory's archive, or None if it would be empty."""
+    def _list_folder(self, name: str, entry: str) -> ListedFile | None:
+        """Describe a subdirectory's archive, or return None if it would be empty."""
         try:
-            archive = FolderArchive(self.folder, name, self._file_refusal)
-        except (FileRefusedError, OSError):
-            return 0  # the folder stays in the list, so that a guest who requests it learns the reason
-        return archive.size if archive.files else None
+            archive = FolderArchive(self.folder, entry, self._file_refusal)
+        except (FileRefusedError, OSError):  # it stays in the list, so that a guest who requests it learns the reason
+            return ListedFile(name, 0, FolderChanges())
+        return ListedFile(name, archive.size, archive.changes) if archive.files else None
 
     async def announce(self) -> None:
         """Send the file list to guests who may download, whenever it changes, until cancelled."""
@@ -261,6 +262,7 @@ class SharedFiles:
         self._desktop.audit(Right.PASTE, node=node.hex(), files=len(paths))
         self._desktop.spend(node, Right.PASTE)
         content = {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
+        self._desktop.pastes.note_change(node)
         if not await self._desktop.clipboard.offer(content):
             self._desktop.input.refuse_upload(node)
 
@@ -340,6 +342,7 @@ class SharedFiles:
     async def _receive_picture(self, coming: _ResumableTransfer, upload: _Upload) -> None:
         part = ImageUpload(upload.size)
         await self._take(coming, part)
+        self._desktop.pastes.note_change(coming.node)
         if not await self._desktop.clipboard.offer({PICTURE: part.content.getvalue()}):
             self._desktop.input.refuse_upload(coming.node)
 

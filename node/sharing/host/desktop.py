@@ -18,6 +18,7 @@ import trio
 
 from consensus.ids import Millis, NodeId
 from node.sharing.clipboards.clipboard import Clipboard
+from node.sharing.clipboards.paste_check import PasteCheck
 from node.sharing.connections.broadcast import Broadcast, FrameControl
 from node.sharing.connections.chat import Chat, chat_text
 from node.sharing.connections.guest_input import GuestInput
@@ -93,6 +94,7 @@ class SharedDesktop:
         self.broadcast = Broadcast(self.guests, pacing, fps, partial(self.recipients, GuestChannel.VIDEO))
         self._hands = hands
         self.clipboard = clipboard
+        self.pastes = PasteCheck(clipboard)
         self.now = now
         self.audit = audit
         self.input = GuestInput(self, hands, self._in_input_thread)
@@ -169,11 +171,11 @@ class SharedDesktop:
         if self.grants.change(right, yes=yes, once=once, node=node):
             self.send_status()
 
-    def say(self, text: str) -> None:
-        """Send a chat message from the owner to the guests. Raises UsageError."""
+    def say(self, text: str, *, is_notice: bool = False) -> None:
+        """Send the guests a chat message from the owner, or a notice of the machine. Raises UsageError."""
         text = chat_text(text)
         self.audit("chat", node="owner", text=text)
-        self.chat.post(None, text)
+        self.chat.post(None, text, is_notice=is_notice)
 
     def suspend(self, *, is_confirming: bool) -> None:
         """Start or stop dropping guests' input while the owner answers a confirmation prompt."""
@@ -332,6 +334,7 @@ class SharedDesktop:
                 await trio.sleep(QUIET_S)
             self._until_check, self._checked_at = trio.CancelScope(), trio.current_time()
             self.input.review()
+            self.pastes.observe(owner_is_active=self._hands.owner_is_active)
             if self._monitors is None:
                 self._monitors = await self._in_input_thread(self._hands.monitors)
                 for guest in self.recipients(GuestChannel.VIDEO):
@@ -418,6 +421,7 @@ class SharedDesktop:
             return False
         self.note(guest, "paste", characters=len(text))
         self.spend(guest.node, Right.PASTE)  # first, so that no other guest can use it meanwhile
+        self.pastes.note_change(guest.node)
         return await self.clipboard.put(text)
 
     async def release(self) -> None:
