@@ -45,7 +45,7 @@ BENCH_NEEDS: Final = {
     "seal": ("desktop", "apt=zstd", "apt=age", "apt=restic", "apt=borgbackup"),
     **dict.fromkeys(("verify", "record", "search", "play"), ("desktop",)),
     "page": ("desktop", "js=tests/bench/others"),
-    **dict.fromkeys(("session", "link"), ("desktop", "comparisons")),
+    **dict.fromkeys(("session", "link"), ("desktop", "comparisons", "js=tests/bench/novnc_page")),
     "tests": ("extended",),
 }
 """Every benchmark, with the parts that `./lucid setup` installs for it."""

@@ -19,6 +19,7 @@ from typing import Final
 
 from node.text.value_parsers import screen
 from tests.bench.measure import machine
+from tests.bench.namespace import leave_network
 from tools.tasks import BENCH_NEEDS, DEFAULT_BENCHMARKS, NET_BENCHMARKS, select_benchmarks
 
 MODULES: Final = {
@@ -33,6 +34,8 @@ MODULES: Final = {
     "transfer": "nettransfer",
 }
 """The modules that are not named after their benchmark."""
+ENCLOSED: Final = ("link", "session")
+"""The benchmarks that run in a network namespace without a route out, because they start other makers' servers."""
 SMALLEST_TIMEOUT_S: Final = 1800
 
 
@@ -60,12 +63,18 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--rounds",
         type=_count,
-        help="measured rounds (default: 5 after a warm-up round for seal, verify and record; otherwise 3)",
+        help="measured rounds (default: 5 after a warm-up round for seal, verify and record; 1 for session; "
+        "2 for link; otherwise 3)",
     )
     parser.add_argument(
         "--large", action="store_true", help="netsim: also simulate 3,000 and 10,000 nodes (takes hours)"
     )
-    parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a chart")
+    parser.add_argument(
+        "--out",
+        type=Path,
+        metavar="DIR",
+        help="netsim: write the table as CSV, and a chart; session, link: save a screenshot of each viewer",
+    )
     parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to compare with")
     parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
     parser.add_argument("--minutes", type=_count, metavar="N", help="club, member: measured time (default: 60)")
@@ -80,8 +89,20 @@ def make_parser() -> argparse.ArgumentParser:
         "--only",
         nargs="+",
         metavar="PRODUCT",
-        help="session: measure only these of lucid, 0.4.0, 0.3.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, novnc; "
-        "link: only share, access, cost (6 minutes) or distant (100 minutes)",
+        help="session: the same as --products; link: only share, access, cost (6 minutes) or distant (100 minutes)",
+    )
+    parser.add_argument(
+        "--products",
+        nargs="+",
+        metavar="PRODUCT",
+        help="session: measure only these of lucid, 0.5.0, 0.4.0, 0.3.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, "
+        "novnc; link, for share: only these of lucid, lucid-one (one circuit), 0.5.0, 0.5.0-one, novnc, selkies",
+    )
+    parser.add_argument(
+        "--workloads",
+        nargs="+",
+        choices=("typing", "scrolling", "video"),
+        help="session, link: the desktop while the guest types (default: all for session, scrolling for link)",
     )
     parser.add_argument(
         "--rtt",
@@ -106,7 +127,8 @@ def make_parser() -> argparse.ArgumentParser:
         "--bursts",
         type=_count,
         metavar="N",
-        help="session: type 20 keys N times, with pauses; 5 includes a periodic keyframe (default: 1)",
+        help="session: type 20 keys N times, with pauses; 5 includes a periodic keyframe (default: 1); "
+        "link: type 20 keys N times in each round (default: 3)",
     )
     parser.add_argument(
         "--layouts",
@@ -162,6 +184,8 @@ def load_benchmark(name: str) -> ModuleType:
 
 
 def _run(name: str, options: argparse.Namespace) -> None:
+    if name in ENCLOSED:
+        leave_network()  # before the import, which starts numpy's threads
     module = load_benchmark(name)
     parameters = inspect.getfullargspec(module.main).kwonlyargs
     given = {key: value for key, value in vars(options).items() if key in parameters and value is not None}
@@ -170,7 +194,8 @@ def _run(name: str, options: argparse.Namespace) -> None:
         with TemporaryDirectory(dir=folder) as empty:  # a full run must not reuse the small input files
             module.main(Path(empty), options.rounds or 1, **getattr(module, "SMALLEST", {}) | given)
     else:
-        module.main(folder, options.rounds or (5 if name in DEFAULT_BENCHMARKS else 3), **given)
+        rounds = 5 if name in DEFAULT_BENCHMARKS else getattr(module, "ROUNDS", 3)
+        module.main(folder, options.rounds or rounds, **given)
 
 
 def _run_isolated(name: str, options: argparse.Namespace) -> bool:

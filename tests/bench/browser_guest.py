@@ -5,6 +5,7 @@ WebDriver only opens the page and gives consent. Keys come from the X server, an
 
 import json
 import signal
+import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
@@ -114,7 +115,7 @@ class TorBrowser:
 
 
 @asynccontextmanager
-async def tor_browser(folder: Path, socks: Path) -> AsyncIterator[TorBrowser]:
+async def tor_browser(folder: Path, socks: Path, stdout: int = subprocess.DEVNULL) -> AsyncIterator[TorBrowser]:
     """Run the browser with its profile in a new directory. It reaches only loopback and what `socks` leads to."""
     folder.mkdir()
     command = browser_command(folder / "profile", socks, folder, "about:blank")
@@ -124,7 +125,11 @@ async def tor_browser(folder: Path, socks: Path) -> AsyncIterator[TorBrowser]:
     async with (
         virtual_display(*SCREEN) as display,
         window_manager(display),
-        child(["env", f"DISPLAY={display}", *command, "--remote-debugging-port", "0"], ending=signal.SIGTERM),
+        child(
+            ["env", f"DISPLAY={display}", *command, "--remote-debugging-port", "0"],
+            stdout=stdout,
+            ending=signal.SIGTERM,
+        ),
     ):
         await awaited("Firefox", lambda: announcement.exists() and announcement.read_text().endswith("}"))
         port = json.loads(announcement.read_text())["ws_port"]

@@ -16,9 +16,12 @@ ROW_HEIGHT: Final = 34
 
 
 def draw_chart(output: str) -> str:
-    """Return an SVG of the median key latencies at the longest round trip. Raise ValueError if there are none."""
+    """Return an SVG of the median key latencies at the longest round trip, without releases, which are named by number.
+
+    Raises ValueError if there are none.
+    """
     results = [row for line in output.splitlines() if line.startswith("[{") for row in json.loads(line)]
-    rows = [row for row in results if "key_ms" in row and row["product"].startswith(("Lucid", "noVNC"))]
+    rows = [row for row in results if row.get("workload") == "scrolling" and not row["product"][0].isdigit()]
     if not rows or not all(row["keys_seen"] for row in rows):
         raise ValueError("key latencies are missing: give the output of `./lucid bench link --only share --json`")
     longest = max(rows, key=lambda row: row["added_ms"])

@@ -18,7 +18,10 @@ import trio
 from node.runtime.nursery import bare_nursery
 from node.testbed.tor_network import tor_network
 from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits
+from node.tor.onion import Onion
+from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor
+from tests.system.waiting import awaited
 
 QUEUE: Final = 500_000
 PART: Final = 4096
@@ -133,6 +136,20 @@ async def listening_at(path: Path, serve: Handler) -> AsyncIterator[None]:
             nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listener)])
             yield
             nursery.cancel_scope.cancel()
+
+
+async def reachable_onion(tor: Tor, target: Path | tuple[str, int]) -> Onion:
+    """Publish a new onion service for a listening socket, and return its address once it responds."""
+    onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: target}))
+
+    async def responds() -> bool:
+        with suppress(DialFailedError):
+            await (await tor.dial(onion, 80, "probe")).aclose()
+            return True
+        return False
+
+    await awaited("onion service", responds)
+    return onion
 
 
 LOOPBACK_MBIT: Final = 1e4

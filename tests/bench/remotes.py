@@ -12,13 +12,15 @@ import subprocess
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Final, Protocol
 
 import trio
+from PIL import Image
 from Xlib import XK, X
 from Xlib.ext import xtest
 
@@ -26,7 +28,7 @@ from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
 from tests.bench.desk import SIDE, SQUARES, band_top, decode_band
-from tests.reservations import free_port
+from tests.reservations import free_display, free_port
 from tests.system.windows import FREERDP
 
 Size = tuple[int, int]
@@ -78,8 +80,13 @@ class Remote:
 
     @property
     def missing_programs(self) -> list[str]:
-        """The required programs that are not installed."""
-        return [one for one in self.programs if shutil.which(one) is None]
+        """The required programs and files that are not installed."""
+        return missing_programs(self.programs)
+
+
+def missing_programs(programs: Sequence[str]) -> list[str]:
+    """Return the programs that are not on the path, and the absolute paths that do not exist."""
+    return [name for name in programs if not (Path(name).exists() if name.startswith("/") else shutil.which(name))]
 
 
 def add_reading(seen: list[Seen], lit: list[bool]) -> None:
@@ -89,11 +96,28 @@ def add_reading(seen: list[Seen], lit: list[bool]) -> None:
         seen.append(Seen(time.monotonic(), *numbers))
 
 
+def count_pictures(seen: Sequence[Seen], workload: str) -> int:
+    """Return how many new frames followed the first reading. On a still page, only keys cause frames."""
+    if workload == "typing":
+        return len(seen) - 1
+    return sum(reading.picture != before.picture for before, reading in pairwise(seen))
+
+
+def save_screen(display: str, path: Path) -> None:
+    """Save a screenshot of a display."""
+    size = screen_size(display)
+    with closing(open_display(display)) as connection:
+        pixels = connection.screen().root.get_image(0, 0, *size, X.ZPixmap, 0xFFFFFFFF).data
+    path.parent.mkdir(parents=True, exist_ok=True)
+    Image.frombytes("RGB", size, pixels, "raw", "BGRX").save(path)
+
+
 class ScreenGuest:
     """A guest at a display on which a viewer shows the desktop."""
 
     def __init__(self, display: str) -> None:
         self.seen: list[Seen] = []
+        self.display = display
         self._eyes, self._hands = open_display(display), open_display(display)
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._look)
@@ -135,8 +159,7 @@ async def _viewer(command: Sequence[str], log: Path, size: Size, port: int) -> A
                     guest.close()
 
 
-async def wait_listening(port: int, name: str, log: Path) -> None:
-    """Wait until the port accepts connections."""
+async def _wait_listening(port: int, log: Path) -> None:
     with trio.move_on_after(START_S):
         while True:
             try:
@@ -144,7 +167,16 @@ async def wait_listening(port: int, name: str, log: Path) -> None:
                     return
             except OSError:
                 await trio.sleep(0.1)
-    raise NoDisplayError(f"{name} does not listen: {log.read_text(errors='replace')[-500:]}")
+    raise NoDisplayError(f"nothing listens on port {port}; {log.name} ends: {log.read_text(errors='replace')[-500:]}")
+
+
+@asynccontextmanager
+async def serving(command: Sequence[str], port: int, log: Path) -> AsyncIterator[int]:
+    """Run a server during the block, which starts once it listens on the port, and yield its process ID."""
+    with log.open("ab") as out:
+        async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM) as server:
+            await _wait_listening(port, log)
+            yield server.pid
 
 
 @asynccontextmanager
@@ -152,12 +184,9 @@ async def _server(
     command: Sequence[str], viewer: Sequence[str], display: str, folder: Path, port: int, size: Size
 ) -> AsyncIterator[Host]:
     """Run a program that serves a display on a port."""
-    log = folder / "server.log"
-    with log.open("ab") as out:
-        async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM) as serving:
-            await wait_listening(port, command[0], log)
-            dial = partial(trio.open_tcp_stream, "127.0.0.1", port)
-            yield Host(display, dial, [serving.pid], partial(_viewer, viewer, folder / "viewer.log", size))
+    async with serving(command, port, folder / "server.log") as pid:
+        dial = partial(trio.open_tcp_stream, "127.0.0.1", port)
+        yield Host(display, dial, [pid], partial(_viewer, viewer, folder / "viewer.log", size))
 
 
 SHADOW_SERVER: Final = "freerdp-shadow-cli" if shutil.which("freerdp-shadow-cli") else "freerdp-shadow-cli3"
@@ -168,14 +197,17 @@ XFREERDP: Final = (
 )  # fmt: skip
 
 
+def tigervnc_command(display: str, port: int) -> list[str]:
+    """Return the command that serves a display with TigerVNC."""
+    return ["X0tigervnc", "-display", display, f"-rfbport={port}", "-localhost", "-SecurityTypes=None"]
+
+
 @asynccontextmanager
-async def tigervnc(folder: Path, size: Size) -> AsyncIterator[Host]:
-    """Serve a new display with TigerVNC."""
+async def _tigervnc(folder: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
     async with virtual_display(*size) as display:
-        command = ["X0tigervnc", "-display", display, f"-rfbport={port}", "-localhost", "-SecurityTypes=None"]
         viewer = ["xtigervncviewer", "-FullScreen", "-SecurityTypes=None", "127.0.0.1::PORT"]
-        async with _server(command, viewer, display, folder, port, size) as host:
+        async with _server(tigervnc_command(display, port), viewer, display, folder, port, size) as host:
             yield host
 
 
@@ -254,12 +286,16 @@ code=20
 
 @asynccontextmanager
 async def _xorg(folder: Path) -> AsyncIterator[str]:
-    """Run xrdp's X server, protected by the cookie."""
+    """Run xrdp's X server, protected by the cookie.
+
+    Left to choose a display number in a new network namespace, it would replace the socket of the user's `:0`.
+    """
     reading, writing = os.pipe()
     # fmt: off
     command = [
-        "env", f"XRDP_SOCKET_PATH={folder}", "Xorg", "-config", "xrdp/xorg.conf", "-noreset", "-nolisten", "tcp",
-        "-logfile", str(folder / "xorg.log"), "-auth", os.environ["XAUTHORITY"], "-displayfd", str(writing),
+        "env", f"XRDP_SOCKET_PATH={folder}", "Xorg", f":{free_display()}", "-config", "xrdp/xorg.conf", "-noreset",
+        "-nolisten", "tcp", "-logfile", str(folder / "xorg.log"), "-auth", os.environ["XAUTHORITY"],
+        "-displayfd", str(writing),
     ]
     # fmt: on
     async with (
@@ -303,6 +339,6 @@ def share_x_cookie(folder: Path) -> None:
 PEERS: Final = (
     Remote("xrdp", ("xrdp", "Xorg", FREERDP, "openssl"), _xrdp),
     Remote("xpra", ("xpra",), _xpra),
-    Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), tigervnc),
+    Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), _tigervnc),
     Remote("FreeRDP's shadow", (SHADOW_SERVER, FREERDP), _shadow),
 )

@@ -14,11 +14,12 @@ import statistics
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from functools import partial
-from itertools import dropwhile, pairwise
+from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,12 +31,26 @@ from pipeline.sources.x11.display import NoDisplayError
 from tests.bench.line import Line, line, onions
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC
-from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, Size, share_x_cookie
+from tests.bench.remotes import (
+    NOTHING,
+    PEERS,
+    SIZE,
+    Guest,
+    Host,
+    Remote,
+    ScreenGuest,
+    Size,
+    count_pictures,
+    save_screen,
+    share_x_cookie,
+)
 from tests.bench.sharing import LUCID, OLDER_RELEASES, RELEASE
 
 MBIT: Final = 4
 RTTS: Final = (0, 300, 700)
-LOADS: Final = ("rest", "scrolling", "video")
+ROUNDS: Final = 1
+WORKLOADS: Final = {"typing": "rest", "scrolling": "scrolling", "video": "video"}
+"""What the desktop does by itself (desk.py) while the guest types, for each name of `--workloads`."""
 KEYS: Final = "abcdefghijklmnopqrst"
 APART_S: Final = (0.2, 0.4)
 """The range of intervals between keystrokes."""
@@ -72,6 +87,17 @@ class Row:
     """The CPU time for each frame that the guest saw."""
     cpu_ratio: float | None = None
     """`cpu` divided by that of the last release, if the run includes it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """What is measured for every product."""
+
+    loads: Sequence[str]
+    rounds: int
+    bursts: int
+    pictures: Path | None
+    """The directory for screenshots of the viewers."""
 
 
 def _tree(pid: int) -> list[int]:
@@ -113,11 +139,11 @@ async def working(display: str, load: str) -> AsyncIterator[None]:
         yield
 
 
-async def _own_cost(size: Size) -> dict[str, float]:
+async def _own_cost(size: Size, loads: Sequence[str]) -> dict[str, float]:
     """Return the X server's CPU use for each workload without a viewer."""
     costs = {}
     async with virtual_display(*size) as display:
-        for load in LOADS:
+        for load in loads:
             async with working(display, load):
                 before = _cpu([_server(display)])
                 await trio.sleep(OWN_S)
@@ -134,15 +160,16 @@ async def _until(guest: Guest, letter: int, seconds: float = FIRST_S) -> bool:
     return False
 
 
-async def type_keys(guest: Guest, chance: random.Random) -> list[float]:
+async def type_keys(guest: Guest, chance: random.Random, last_s: float = LAST_S) -> list[float]:
     """Type all KEYS, and return the ms until each one, or a later one, appeared. Keys that never appear are omitted."""
     pressed, began = list[float](), len(guest.seen) - 1
     for letter in KEYS:
         pressed.append(time.monotonic())
         await guest.press(letter)
         await trio.sleep(chance.uniform(*APART_S))
-    await _until(guest, len(KEYS), LAST_S)
-    readings = dropwhile(lambda one: one.letter == len(KEYS), guest.seen[began:])  # the end of an earlier burst
+    await _until(guest, len(KEYS), last_s)
+    earlier = guest.seen[began].letter  # the end of an earlier burst
+    readings = dropwhile(lambda one: one.letter in {earlier, NOTHING[0]}, guest.seen[began:])
     shown = [(one.at, one.letter) for one in readings]
     first = [
         min((at for at, letter in shown if at > when and letter >= n), default=0) - when
@@ -152,7 +179,7 @@ async def type_keys(guest: Guest, chance: random.Random) -> list[float]:
 
 
 async def _visit(
-    remote: Remote, host: Host, size: Size, kind: str, over: Lines, own: dict[str, float], bursts: int
+    remote: Remote, host: Host, size: Size, kind: str, over: Lines, own: dict[str, float], plan: _Plan
 ) -> AsyncIterator[Row]:
     """Connect one guest, and yield a row for each workload."""
     pids, chance = [*host.processes, _server(host.display)], random.Random(kind)
@@ -162,13 +189,12 @@ async def _visit(
         if name == "rest":
             await trio.sleep(IDLE_S)
         took = list[float]()
-        for burst in range(0 if name == "rest" else bursts):
+        for burst in range(0 if name == "rest" else plan.bursts):
             await trio.sleep(chance.uniform(*PAUSE_S) if burst else 0)
             took += await type_keys(guest, chance)
         lasted = time.monotonic() - at
         cost = (_cpu(pids) - cpu) / lasted * 100 - own_cpu
-        pictures = sum(one.picture != before.picture for before, one in pairwise(guest.seen[frames - 1 :]))
-        rate = (len(guest.seen) - frames if name == "typing" else pictures) / lasted
+        rate = count_pictures(guest.seen[frames - 1 :], name) / lasted
         return Row(
             product=remote.name,
             line=kind,
@@ -176,7 +202,7 @@ async def _visit(
             first_picture_s=round(guest.seen[0].at - way.opened, 2),
             key_ms=round(statistics.median(took or [0])),
             key_worst_ms=round(max(took, default=0)),
-            keys_seen=len(took) // bursts,
+            keys_seen=len(took) // plan.bursts,
             pictures_s=round(rate, 1),
             kb_s=round((way.down - down) / 1000 / lasted, 1),
             cpu=round(cost, 2),
@@ -186,7 +212,7 @@ async def _visit(
 
     async with over(host.dial) as way, AsyncExitStack() as until:
         guest: Guest | None = None
-        for load in LOADS:
+        for load in plan.loads:
             async with working(host.display, load):
                 guest = guest or await until.enter_async_context(host.visit(way.port))
                 if not await _until(guest, 0):
@@ -199,6 +225,8 @@ async def _visit(
                         rows[0], key_ms=keys.key_ms, key_worst_ms=keys.key_worst_ms, keys_seen=keys.keys_seen
                     )
                     rows = [idle, keys]
+                if plan.pictures and isinstance(guest, ScreenGuest):
+                    save_screen(guest.display, plan.pictures / f"session-{remote.name.lower()}-{load}.png")
             await _until(guest, NOTHING[0])
             for row in rows:
                 yield row
@@ -209,29 +237,57 @@ async def _measure(
     sizes: Sequence[Size],
     lines: Mapping[str, Lines],
     directory: Path,
+    plan: _Plan,
     *,
     over_tor: bool,
-    bursts: int,
 ) -> list[Row]:
     rows = list[Row]()
     async with AsyncExitStack() as until:
         if over_tor:
             lines = {"Tor": (await until.enter_async_context(onions(directory / "tor"))).line}
         for size in sizes:
-            own = await _own_cost(size)
-            for remote in remotes:
-                if missing_programs := remote.missing_programs:
-                    print(f"  skipping {remote.name}: {' and '.join(missing_programs)} not installed", file=sys.stderr)
-                    continue
-                if remote is NOVNC and size != SIZE:
-                    print(f"  skipping {remote.name}: its browser window has a fixed size", file=sys.stderr)
-                    continue
+            own = await _own_cost(size, plan.loads)
+            usable = [remote for remote in remotes if _is_usable(remote, size)]
+            for remote in (one for number in range(plan.rounds) for one in usable[:: -1 if number % 2 else 1]):
                 with tempfile.TemporaryDirectory(prefix="ses-") as folder:
                     async with remote.host(Path(folder), size) as host:
                         for kind, over in lines.items():
                             print(f"  {remote.name}, {size[0]}x{size[1]}, {kind}", file=sys.stderr, flush=True)
-                            rows += [row async for row in _visit(remote, host, size, kind, over, own, bursts)]
+                            rows += [row async for row in _visit(remote, host, size, kind, over, own, plan)]
     return rows
+
+
+def _is_usable(remote: Remote, size: Size) -> bool:
+    """Return whether a product can be measured at this size, and print the reason if not."""
+    if missing := remote.missing_programs:
+        print(f"  skipping {remote.name}: {' and '.join(missing)} not installed", file=sys.stderr)
+        return False
+    if remote is NOVNC and size != SIZE:
+        print(f"  skipping {remote.name}: its browser window has a fixed size", file=sys.stderr)
+        return False
+    return True
+
+
+def merge_rounds(rows: Sequence[Row]) -> list[Row]:
+    """Replace the rounds of each measurement by their medians, with the worst key and the fewest keys seen."""
+    rounds = defaultdict[tuple[str, ...], list[Row]](list)
+    for row in rows:
+        rounds[row.size, row.line, row.product, row.load].append(row)
+
+    def median(own: Sequence[Row], name: str) -> float | None:
+        figures = [figure for row in own if (figure := getattr(row, name)) is not None]
+        return round(statistics.median(figures), 2) if figures else None
+
+    return [
+        replace(
+            own[0],
+            key_ms=round(statistics.median([row.key_ms for row in own if row.key_ms] or [0])),
+            key_worst_ms=max(row.key_worst_ms for row in own),
+            keys_seen=min(row.keys_seen for row in own),
+            **{name: median(own, name) for name in ("first_picture_s", "pictures_s", "kb_s", "cpu", "frame_cpu_ms")},
+        )
+        for own in rounds.values()
+    ]
 
 
 def _with_ratios(rows: Sequence[Row]) -> list[Row]:
@@ -247,23 +303,27 @@ def _with_ratios(rows: Sequence[Row]) -> list[Row]:
 
 def _print(rows: Sequence[Row], size: str, kind: str) -> None:
     """Print one table, with a row for each product and workload."""
-    columns = ["first s", "key ms: median/worst", "frames/s", "kB/s", "% of a core", "CPU ms/frame"]
-    lines = [[f"{size}, {kind}", "workload", *columns, f"CPU/{RELEASE.name}"]]
+    columns = ["first s", "workload", "key ms: median/worst", "frames/s", "kB/s", "% of a core", "CPU ms/frame"]
+    lines = [[f"{size}, {kind}", *columns, f"CPU/{RELEASE.name}"]]
+    previous = None
     for row in (row for row in rows if (row.size, row.line) == (size, kind)):
         is_idle = row.load == "rest"
         keys = f"{row.key_ms}/{row.key_worst_ms}" + " (lost some)" * (row.keys_seen < len(KEYS))
         figures = (None if is_idle else row.pictures_s, row.kb_s, row.cpu, row.frame_cpu_ms, row.cpu_ratio)
-        start = [row.product, "idle", f"{row.first_picture_s:g}", ""] if is_idle else ["", row.load, "", keys]
-        lines.append([*start, *("" if figure is None else f"{figure:g}" for figure in figures)])
+        start = ["", ""] if row.product == previous else [row.product, f"{row.first_picture_s:g}"]
+        workload, previous = ["idle", ""] if is_idle else [row.load, keys], row.product
+        lines.append([*start, *workload, *("" if figure is None else f"{figure:g}" for figure in figures)])
     has_ratios = any(row.cpu_ratio is not None for row in rows)
     table(lines if has_ratios else [cells[:-1] for cells in lines])
 
 
 def main(
     _folder: Path,
-    _rounds: int,
+    rounds: int,
     *,
     only: Sequence[str] = (),
+    products: Sequence[str] = (),
+    workloads: Sequence[str] = (*WORKLOADS,),
     rtts: Sequence[int] = (),
     sizes: Sequence[Size] = (),
     mbit: float | None = None,
@@ -271,8 +331,10 @@ def main(
     jitters: bool = False,
     over_tor: bool = False,
     as_json: bool = False,
+    out: Path | None = None,
 ) -> None:
-    """Measure and print all products, or those whose name starts with an entry of `only`."""
+    """Measure and print all products, or those whose name starts with an entry of `only` or `products`."""
+    only = [*only, *products]
     offered = (*REMOTES, *OLDER_RELEASES) if only else REMOTES
     names = [remote.name.lower() for remote in offered]
     if unknown := [prefix for prefix in only if not any(name.startswith(prefix.lower()) for name in names)]:
@@ -282,11 +344,11 @@ def main(
     lines: Mapping[str, Lines] = {
         f"+{rtt} ms{suffix}": partial(line, rtt_ms=rtt, mbit=mbit or MBIT, jitters=jitters) for rtt in rtts or RTTS
     }
+    plan = _Plan([WORKLOADS[workload] for workload in workloads], rounds, bursts, out)
     with tempfile.TemporaryDirectory(prefix="sb-") as folder:
         share_x_cookie(Path(folder))
-        rows = _with_ratios(
-            trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(folder), over_tor=over_tor, bursts=bursts))
-        )
+        rows = trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(folder), plan, over_tor=over_tor))
+    rows = _with_ratios(merge_rounds(rows))
     if as_json:
         print(json.dumps([asdict(row) for row in rows]))
         return

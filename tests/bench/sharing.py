@@ -145,8 +145,9 @@ async def _shared_by_release(commit: str, folder: Path, size: Size) -> AsyncIter
 
 
 LUCID = Remote("Lucid", ("Xvfb", "setpriv"), _shared)
-RELEASE = Remote("0.4.0", LUCID.programs, partial(_shared_by_release, "38064ca7"))
+RELEASE = Remote("0.5.0", LUCID.programs, partial(_shared_by_release, "b153a452"))
 OLDER_RELEASES = (
+    Remote("0.4.0", LUCID.programs, partial(_shared_by_release, "38064ca7")),
     Remote("0.3.0", LUCID.programs, partial(_shared_by_release, "c0da4dcd")),
     Remote("7bd35fb", LUCID.programs, partial(_shared_by_release, "7bd35fb")),
 )
