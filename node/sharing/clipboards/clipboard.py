@@ -9,6 +9,8 @@ from typing import ClassVar, Final, TypeAlias, TypeVar
 
 import trio
 
+from node.sharing.input.events import InputRefusedError
+
 T = TypeVar("T")
 Copy: TypeAlias = tuple[str, bytes | None]
 """The type and the data of copied content. The data is None if it is too large."""
@@ -34,6 +36,7 @@ UNSEEN_PASTE_S: Final = 0.3
 """Time for a Wayland program to paste what another has copied. They use a pipe of their own, which Lucid cannot see."""
 PROGRAM_S: Final = 2.0
 """Time allowed for a Wayland program to send or receive clipboard data."""
+EMPTY: Final = "nothing was pasted, because the desktop's clipboard is empty; copy again, or check “Paste from”"
 
 
 def size_limit(kind: str) -> int:
@@ -58,6 +61,8 @@ class Clipboard(ABC):
 
     def __init__(self) -> None:
         self._is_unfetched = False
+        self._is_empty = False
+        """Whether a paste gets nothing, for example because the program that had copied has exited."""
         self.copies = 0
         """The number of copies made by programs. The viewer uses it to decide whose clipboard is newer."""
 
@@ -69,24 +74,32 @@ class Clipboard(ABC):
     async def offer(self, what: Mapping[str, bytes]) -> bool:
         """Offer this content under all equivalent type names, and return whether the desktop accepted it."""
 
+    async def expect_paste(self, *, has_other_uses: bool) -> None:  # noqa: B027 - optional
+        """Note that a paste shortcut is about to be sent, and whether some programs use it for something else."""
+
     async def wait_until_pasted(self) -> bool:
         """Wait for the program that was sent a paste shortcut, and return whether later input may follow.
 
         After a timeout or a cancellation the content is withdrawn, so that a halted program cannot paste it later.
+        Raises InputRefusedError if the clipboard has nothing for the program.
         """
         if not self._is_unfetched:
             if self._unseen_paste_s:
                 with trio.CancelScope(shield=True):  # a cancellation would report a delivered paste as lost
                     await trio.sleep(self._unseen_paste_s)
-            return True
-        try:
-            with trio.move_on_after(PASTE_WAIT_S):
-                await self._wait_for_fetch()
-            return not self._is_unfetched
-        finally:
-            if self._is_unfetched:
-                self._is_unfetched = False
-                self._withdraw()
+        else:
+            try:
+                with trio.move_on_after(PASTE_WAIT_S):
+                    await self._wait_for_fetch()
+                if self._is_unfetched:
+                    return False
+            finally:
+                if self._is_unfetched:
+                    self._is_unfetched = False
+                    self._withdraw()
+        if self._is_empty:
+            raise InputRefusedError(EMPTY)
+        return True
 
     async def _wait_for_fetch(self) -> None:
         while self._is_unfetched:  # noqa: ASYNC110 - another thread clears it

@@ -42,7 +42,7 @@ class PortalClipboard(Clipboard):
                     with trio.move_on_after(PROGRAM_S):  # the paste keystroke must not overtake this
                         await self._is_ours.wait()
                     await trio.sleep(MANAGER_S)
-                    self._is_unfetched = True
+                    self._is_unfetched, self._is_empty = True, False
             finally:
                 self._owners += not self._is_ours.is_set()
             return self._is_unfetched
@@ -52,7 +52,7 @@ class PortalClipboard(Clipboard):
         self._withdraw()
 
     def _withdraw(self) -> None:
-        self._offered = {}
+        self._offered, self._is_empty = {}, True
 
     async def _serve(self, may_leave: Callable[[], bool], report: Callable[[list[Copy]], None]) -> None:
         with self._portal.signals("Clipboard") as signals:
@@ -76,8 +76,10 @@ class PortalClipboard(Clipboard):
             return []
         if not self._portal.is_live:  # a new desktop session announces what was copied before it
             return []
-        kinds = values.get("mime_types", [])
-        return list(kinds[0] if isinstance(kinds, tuple) else kinds)  # GNOME wraps the list in a structure
+        listed = values.get("mime_types", [])
+        kinds = list(listed[0] if isinstance(listed, tuple) else listed)  # GNOME wraps the list in a structure
+        self._is_empty = not kinds
+        return kinds
 
     async def _fetch(self, kind: str, owner: int, report: Callable[[list[Copy]], None]) -> None:
         """Read and report a program's selection, unless it has been replaced."""

@@ -44,7 +44,7 @@ class _Selection(WaylandSession):
         self._sources = set[int]()
         """Our offers that the compositor has not cancelled yet."""
         self.copies = 0
-        self.is_unfetched = False
+        self.is_unfetched = self.is_empty = False
         super().__init__(path, CaptureTarget("", ""))
 
     def _begin(self) -> None:
@@ -76,7 +76,7 @@ class _Selection(WaylandSession):
 
     def withdraw(self) -> None:
         """Stop serving the offered content."""
-        self._offered = {}
+        self._offered, self.is_empty = {}, True
 
     def poll(self, *, is_wanted: bool) -> list[Copy]:
         """Return the content copied since the last call, if `is_wanted`."""
@@ -101,6 +101,7 @@ class _Selection(WaylandSession):
                 self._offers[struct.unpack("=I", body)[0]] = []
             case self._device, 1:
                 self._copied = struct.unpack("=I", body)[0]
+                self.is_empty = not self._copied or (OURS in self._offers.get(self._copied, ()) and not self._offered)
                 for former in [offer for offer in self._offers if offer != self._copied]:
                     del self._offers[former]
                     self._send(former, 1)
@@ -149,14 +150,15 @@ class WaylandClipboard(BlockingClipboard):
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._selection.own(what)
-        self._is_unfetched = self._selection.is_unfetched
+        self._is_unfetched, self._is_empty = self._selection.is_unfetched, self._selection.is_empty
 
     def _withdraw(self) -> None:
         self._selection.withdraw()
+        self._is_empty = True
 
     def _poll(self, *, is_wanted: bool) -> list[Copy]:
         news = self._selection.poll(is_wanted=is_wanted)
-        self.copies = self._selection.copies
+        self.copies, self._is_empty = self._selection.copies, self._selection.is_empty
         self._is_unfetched &= self._selection.is_unfetched
         return news
 

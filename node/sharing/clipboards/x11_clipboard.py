@@ -20,6 +20,7 @@ from node.sharing.clipboards.clipboard import (
     size_limit,
     with_aliases,
 )
+from node.sharing.input.events import InputRefusedError
 from node.sharing.input.key_readers import KeyReaders, focused_window, is_same_client
 from pipeline.sources.x11.display import DisplayClosedError, open_display
 
@@ -31,6 +32,7 @@ SETTLE_S: Final = 0.05
 """Delay before requesting a new selection. Some programs announce it twice and answer one request at a time."""
 IGNORED_S: Final = 2.0
 """A program that responds but has fetched nothing this long after the shortcut does not paste with it."""
+NOT_TEXT: Final = "the program did not take the pasted image or files"
 
 
 class X11Clipboard(BlockingClipboard):
@@ -61,6 +63,8 @@ class X11Clipboard(BlockingClipboard):
         self._readers_display = open_display(display)
         self._readers = KeyReaders(self._readers_display)
         self._is_withdrawn = False
+        self._key_has_other_uses = True
+        self._paste_focus = 0
         self._owned_at = 0
         self._stale_times = range(0)
         """The server's times between the last withdrawn offer and the next, which identify a late request for it."""
@@ -71,12 +75,30 @@ class X11Clipboard(BlockingClipboard):
             with suppress(DisplayClosedError):
                 connection.close()
 
+    async def expect_paste(self, *, has_other_uses: bool) -> None:
+        """Fill an empty clipboard with an empty text, whose fetch shows that the program does paste with the key."""
+        self._key_has_other_uses = has_other_uses
+        self._paste_focus = await self._in_thread(self._readers.focus)
+        owner = await self._in_thread(lambda: self._readers_display.get_selection_owner(self._clipboard))
+        if not owner or (owner.id == self._window.id and not any(self._offered.values())):
+            await self.put("")
+
     async def _wait_for_fetch(self) -> None:
         await self._wait_for_program()
         with trio.move_on_after(IGNORED_S):
             await super()._wait_for_fetch()
         await self._wait_for_program()
-        self._is_unfetched = False
+        focus = await self._in_thread(self._readers.focus)
+        if not self._is_unfetched:
+            return
+        if self._is_empty or self._paste_focus not in {0, focus}:  # a dialog such as Paste Special fetches later
+            self._is_unfetched = self._is_empty = False
+        elif self._text not in self._offered:
+            self._is_unfetched = False
+            raise InputRefusedError(NOT_TEXT)
+        elif self._key_has_other_uses:
+            self._is_unfetched = False
+            self._withdraw()
 
     async def _wait_for_program(self) -> None:
         """Wait until the focused program has fetched the content or has processed all its input."""
@@ -93,7 +115,7 @@ class X11Clipboard(BlockingClipboard):
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._offered = {self._display.intern_atom(name): data for name, data in with_aliases(what).items()}
-        self._is_unfetched = True
+        self._is_unfetched, self._is_empty = True, not any(what.values())
         self._readers.forget()
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
         self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
@@ -129,7 +151,7 @@ class X11Clipboard(BlockingClipboard):
         else:
             self.copies += owner != X.NONE
             if self._display.get_selection_owner(self._clipboard) != self._window:
-                self._is_unfetched = False
+                self._is_unfetched = self._is_empty = False
 
     def _has_events(self) -> bool:
         self._display.flush()  # flush first: it also reads, and those events would no longer show on the socket

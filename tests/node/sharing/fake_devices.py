@@ -42,6 +42,9 @@ class FakeDevices:
         self.done.append(text)
         return True
 
+    async def expect_paste(self, *, has_other_uses):
+        pass
+
     async def wait_until_pasted(self):
         self.done.append("waited")
         return True

@@ -12,7 +12,7 @@ from Xlib.ext import xtest
 from node.sharing.clipboards import clipboard, x11_clipboard
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.sharing.input import injector
-from node.sharing.input.events import parse_actions
+from node.sharing.input.events import InputRefusedError, parse_actions
 from node.sharing.input.key_readers import process_of
 from node.sharing.input.x11_input import X11InputInjector
 from node.sharing.input.x11_keyboard import NO_KEY
@@ -27,7 +27,7 @@ from tests.windowed import set_key_repeat, xdotool
 pytestmark = pytest.mark.component
 
 LEFT, RIGHT = ["m", 100, 100], ["m", 420, 100]
-ALT_TAB, PASTE = ["k", "Tab", "a"], ["k", "Insert", "s"]
+ALT_TAB, PASTE, CTRL_V = ["k", "Tab", "a"], ["k", "Insert", "s"], ["k", "v", "c"]
 TITLE, PULL = ["m", 100, 10], [["m", 120, 50], ["m", 150, 120]]
 PASTES_CLIPBOARD = "*VT100.translations: #override Shift<Key>Insert: insert-selection(CLIPBOARD)"
 
@@ -77,6 +77,15 @@ class Terminals:
             self.apply(PASTE)
             assert await self.clipboard.wait_until_pasted()
             await self.send(["t", "\n"])
+
+    async def press_paste(self, key):
+        await self.clipboard.expect_paste(has_other_uses=key == CTRL_V)
+        self.apply(key)
+        return await self.clipboard.wait_until_pasted()
+
+    async def read_clipboard(self):
+        command = ["xclip", "-display", self.display, "-selection", "clipboard", "-o"]
+        return (await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)).stdout
 
     async def expect(self, left, right):
         def read():
@@ -163,8 +172,7 @@ async def test_paste_that_times_out_is_reported_and_never_arrives_later(tmp_path
             monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 0.3)
             await stage.clipboard.put("user")
             stage.apply(PASTE)
-            manager = ["xclip", "-display", stage.display, "-selection", "clipboard", "-o"]
-            await trio.run_process(manager, capture_stdout=True)  # its fetch is not the paste
+            assert await stage.read_clipboard() == b"user"  # a clipboard manager's fetch is not the paste
             assert not await stage.clipboard.wait_until_pasted()
             await stage.clipboard.put("password")
         monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 600)
@@ -173,13 +181,36 @@ async def test_paste_that_times_out_is_reported_and_never_arrives_later(tmp_path
         await stage.expect("\nagain\n", "")
 
 
-async def test_shortcut_that_does_not_paste_is_no_loss(tmp_path, monkeypatch):
+async def test_unfetched_text_is_withdrawn_and_is_a_loss_unless_the_key_has_other_uses(tmp_path, monkeypatch):
     monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 600)
     monkeypatch.setattr(x11_clipboard, "IGNORED_S", 0.1)
     async with terminals(tmp_path) as stage:
-        await stage.clipboard.put("unwanted")
-        stage.apply(["k", "v", "c"])
-        assert await stage.clipboard.wait_until_pasted()
+        assert await stage.press_paste(CTRL_V), "the terminal does not notice that the clipboard is empty"
+        for key in (CTRL_V, ["k", "v", "cs"]):  # a plain xterm pastes with neither
+            await stage.clipboard.put("unwanted")
+            assert await stage.press_paste(key) == (key == CTRL_V)
+            assert await stage.read_clipboard() == b""
+        await stage.clipboard.offer({clipboard.PICTURE: b"picture"})
+        with pytest.raises(InputRefusedError, match="did not take the pasted image"):
+            await stage.press_paste(PASTE)
+
+
+async def test_paste_is_a_loss_once_the_program_that_copied_has_exited(tmp_path, monkeypatch):
+    monkeypatch.setattr(clipboard, "PASTE_WAIT_S", 600)
+    monkeypatch.setattr(x11_clipboard, "IGNORED_S", 600)
+    (source := tmp_path / "source").write_text("copied\n")
+    async with terminals(tmp_path) as stage:
+        connection = stage.keyboard.connection
+        async with child(["xclip", "-display", stage.display, "-selection", "clipboard", "-quiet", str(source)]):
+            await awaited("copy", lambda: stage.clipboard.copies)
+            assert await stage.press_paste(PASTE)
+            await stage.expect("copied\n", "")
+        await awaited("empty clipboard", lambda: not connection.get_selection_owner(connection.get_atom("CLIPBOARD")))
+        for _ in range(2):
+            with pytest.raises(InputRefusedError, match="clipboard is empty"):
+                await stage.press_paste(PASTE)
+        await stage.paste_lines("again")
+        await stage.expect("copied\nagain\n", "")
 
 
 async def test_keys_wait_for_the_halted_program_whose_copy_is_pasted(tmp_path):
