@@ -4,25 +4,22 @@ import { byId, element, onClick, setVisible } from "../dom.ts"
 import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
-import { fingerprint, newerLocalCopies, preferDesktop, sinceCopy } from "./source.ts"
+import { fingerprint, noteDesktopCopy, noteMirror } from "./source.ts"
 
 const copiedText = element("clipboard-in", HTMLTextAreaElement)
 
 async function writeText(text: string): Promise<void> {
   await navigator.clipboard.writeText(text)
-  sinceCopy.baseline = fingerprint(text)
+  noteMirror(fingerprint(text))
 }
 
 function onText(text: string): void {
-  preferDesktop(true)
   copiedText.value = text
-  if (newerLocalCopies) return
-  void writeOrOffer(() => writeText(text))
+  void writeOrOffer(() => writeText(text), noteDesktopCopy())
 }
 
 async function onImage({ most }: { most?: number }): Promise<void> {
-  preferDesktop(true)
-  if (newerLocalCopies) return
+  const isNewest = noteDesktopCopy()
   if (most) {
     showHint(`the content copied on the remote desktop is larger than ${formatSize(most)} and was not transferred`)
     return
@@ -32,8 +29,8 @@ async function onImage({ most }: { most?: number }): Promise<void> {
   const image = new Blob([await response.blob()], { type: "image/png" })
   await writeOrOffer(async () => {
     await navigator.clipboard.write([new ClipboardItem({ "image/png": image })])
-    sinceCopy.baseline = null
-  })
+    noteMirror(null)
+  }, isNewest)
 }
 
 function isGranted(): Promise<boolean> {
@@ -43,8 +40,8 @@ function isGranted(): Promise<boolean> {
   )
 }
 
-/** Write to the clipboard, or show a button for it if the browser requires a click. */
-async function writeOrOffer(write: () => Promise<void>): Promise<void> {
+/** Write to the clipboard, or show a button for it if the browser requires a click or it may hold a newer copy. */
+async function writeOrOffer(write: () => Promise<void>, isNewest: boolean): Promise<void> {
   const attempt = () =>
     write().then(
       () => setVisible("take", false),
@@ -52,7 +49,7 @@ async function writeOrOffer(write: () => Promise<void>): Promise<void> {
     )
   byId("take").onclick = attempt
   // Without a recent key or click, Chromium opens a permission prompt that takes the keyboard.
-  if (navigator.userActivation?.isActive === false && !(await isGranted())) setVisible("take", true)
+  if (!isNewest || (navigator.userActivation?.isActive === false && !(await isGranted()))) setVisible("take", true)
   else await attempt()
 }
 

@@ -3,117 +3,96 @@ import { formatSize, utf8 } from "../bytes.ts"
 import { element, keyboardField, onClick } from "../dom.ts"
 import type { Progress } from "../files/transfer-row.ts"
 import { type UploadOptions, uploadFiles } from "../files/uploads.ts"
-import { act, addPaste } from "../input/actions.ts"
+import { addPaste } from "../input/actions.ts"
+import { sequence } from "../input/delivery.ts"
 import type { PasteOutcome, PendingPaste } from "../input/sequence.ts"
 import { showHint } from "../notices.ts"
 import type { InputAction } from "../visit/protocol.ts"
 import { may, visit } from "../visit/state.ts"
-import {
-  askToPaste,
-  desktopVersion,
-  fingerprint,
-  followsMiddleClick,
-  pastesDesktop,
-  preferDesktop,
-  sinceCopy,
-  takePossibleCopy,
-} from "./source.ts"
+import { askToPaste, fingerprint, followsMiddleClick, type Meaning, notePaste, preferDesktop } from "./source.ts"
 
 const TEXT_BYTES_MAX = 200_000
 const TOO_LONG = "the clipboard accepts up to 200 kB of text: send it as a file"
+const UNCLEAR =
+  "it is unclear which clipboard you meant; paste again for this computer's, or click “Paste from” first for the desktop's"
+const OTHERWISE = "another paste will use the desktop's clipboard"
 const IMAGE_PROGRESS: Progress = {
   showProgress: (at, size) => showHint(`pasting the image: ${formatSize(at)} of ${formatSize(size)}`),
   showLost: () => {}, // the status line already says so
   finish: (result, hasFailed) => showHint(hasFailed ? `the image was not pasted: ${result}` : "pasted the image"),
 }
 
-/** The guest's clipboard at the last paste. */
-let lastSeen: string | null = null
-/** The version of the desktop's clipboard when the last paste had its turn. */
-let pastedVersion = 0
-/** The modifiers of a paste shortcut whose `paste` event is still to come. */
-let pasteKeys: string | null = null
+type Shortcut = Extract<InputAction, ["k", ...unknown[]]>
+
+/** A paste shortcut whose `paste` event is still to come. */
+let pasteKeys: Shortcut | null = null
 
 /** Return whether a key is a paste shortcut, and if so, expect its `paste` event. */
 export function startPaste(key: string, held: string): boolean {
-  if (key !== "v" || !["c", "cs"].includes(held)) return false
-  pasteKeys = held
+  if (!["v c", "v cs", "Insert s"].includes(`${key} ${held}`)) return false
+  pasteKeys = ["k", key, held]
   return true
 }
 
 /** Send a paste shortcut that had no `paste` event, which a browser may omit when its clipboard is empty. */
 export function finishPaste(): void {
-  if (pasteKeys) act(["k", "v", pasteKeys])
+  const keys = pasteKeys
   pasteKeys = null
+  if (keys) addPaste(pendingPaste({ text: "", files: [], keys }))
 }
 
 /** A paste as the guest made it. Which clipboard it means is decided when its turn comes. */
 interface Paste {
   text: string
   files: File[]
-  /** The modifiers of the shortcut, or null if the browser's menu was used. */
-  held: string | null
-  /** Whether the guest's clipboard differs from that at the last paste. */
-  isNewCopy: boolean
+  /** Null if the browser's menu was used. */
+  keys: Shortcut | null
 }
 
 const fits = (text: string): boolean => utf8(text).length <= TEXT_BYTES_MAX
 
 function onPaste(event: ClipboardEvent): void {
   event.preventDefault()
-  const held = pasteKeys
+  const keys = pasteKeys
   pasteKeys = null
-  if (!held && followsMiddleClick()) return // on Linux that pastes the guest's selection
+  if (!keys && followsMiddleClick()) return // on Linux that pastes the guest's selection
   const text = event.clipboardData?.getData("text/plain") ?? ""
-  const files = [...(event.clipboardData?.files ?? [])]
-  const content = fingerprint(text, files)
-  addPaste(pendingPaste({ text, files, held, isNewCopy: lastSeen !== content }))
-  lastSeen = content
+  addPaste(pendingPaste({ text, files: [...(event.clipboardData?.files ?? [])], keys }))
 }
 
 function pendingPaste(paste: Paste): PendingPaste {
-  const awaitsCopy = takePossibleCopy()
-  const version = desktopVersion
+  const findMeaning = notePaste(fingerprint(paste.text, paste.files))
   let chosen: PasteOutcome | PendingPaste | undefined
   return (earlier) => {
     if (!chosen) {
       if (visit.isGap) return null // a gap hides the rights
-      const isCopied = desktopVersion > version
-      // A late report may be of a copy before the last paste, which a change of the guest's clipboard has followed.
-      const isCopyNewer = isCopied && desktopVersion > pastedVersion
-      if (awaitsCopy && !(isCopyNewer && pastesDesktop() ? earlier.isApplied : earlier.isSettled)) return null
-      if (isCopied && !isCopyNewer && paste.isNewCopy) preferDesktop(false)
-      pastedVersion = desktopVersion
-      // The desktop's copy may have replaced the guest's clipboard since, which is no sign of a newer copy here.
-      const meansCopy = isCopied && pastesDesktop()
-      chosen = meansCopy && paste.held ? [["k", "v", paste.held]] : choosePaste(paste)
-      sinceCopy.baseline ??= fingerprint(paste.text, paste.files)
+      if (visit.suspended) return { failure: visit.suspended }
+      const meaning = findMeaning(earlier)
+      if (!meaning) return null
+      chosen = choosePaste(paste, meaning)
     }
     return typeof chosen === "function" ? chosen(earlier) : chosen
   }
 }
 
-function choosePaste({ text, files, held, isNewCopy }: Paste): PasteOutcome | PendingPaste {
-  const shortcut: InputAction = ["k", "v", held ?? "c"]
-  const content = fingerprint(text, files)
-  if (visit.suspended) return { failure: visit.suspended }
-  if (!text && !files.length) return [shortcut]
-  if (held && pastesDesktop() && (sinceCopy.baseline ?? content) === content) {
-    if (sinceCopy.baseline === null && sinceCopy.hasLeft && may("paste"))
-      showHint("pasted what was copied on the remote desktop; to paste your own clipboard, click “Paste from”")
-    return [shortcut]
-  }
+/** The guest's clipboard is sent only if it is surely meant. The desktop checks that its own is still the guest's copy. */
+function choosePaste({ text, files, keys }: Paste, { source, isNew }: Meaning): PasteOutcome | PendingPaste {
+  const shortcut: InputAction = keys ?? ["k", "v", "c"]
+  if (keys && source === "desktop") return [shortcut]
+  if (!text && !files.length)
+    return isNew ? { failure: `this computer's clipboard is empty or unreadable; ${OTHERWISE}` } : [shortcut]
   if (may("paste")) {
     preferDesktop(false)
+    if (keys && source === "unclear") return { failure: UNCLEAR }
     if (!text) return pendingUpload(files, shortcut)
     return fits(text) ? [["p", text], shortcut] : { failure: TOO_LONG }
   }
-  if (held && !isNewCopy) {
-    askToPaste("pasted the remote desktop's clipboard, not yours")
+  if (keys && !isNew) {
+    if (source === "guest") askToPaste("pasted the remote desktop's clipboard, not yours")
     return [shortcut]
   }
   askToPaste() // a guest who has just copied here does not mean the desktop's clipboard
-  return { failure: "you may not paste your own clipboard" }
+  return { failure: `you may not paste your own clipboard; ${OTHERWISE}` }
 }
 
 /** An upload replaces the desktop's clipboard, so it starts only when earlier pastes are done. */
@@ -148,9 +127,12 @@ function sendFromPanel(): void {
   if (!text) showHint("there is nothing to send: type or paste text into the box first")
   else if (!may("paste")) askToPaste("the text was not sent")
   else if (!fits(text)) showHint(TOO_LONG)
+  else if (sequence.loss) showHint("the text was not sent: press Continue first")
   else {
-    addPaste(() => [["p", text]])
-    preferDesktop(true)
+    addPaste(() => {
+      preferDesktop(true)
+      return [["p", text]]
+    })
     showHint("sent the text to the desktop's clipboard: paste it there")
   }
 }
