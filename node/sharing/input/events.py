@@ -34,6 +34,10 @@ class DesktopState(NamedTuple):
     """Whether the guest's video shows the screen as it is."""
     is_settled: bool = True
     """Whether the window manager has handled the last click or shortcut."""
+    busy_program: str = ""
+    """The program that has kept the desktop from settling for a while, if any."""
+    copying_program: str = ""
+    """The program that hangs and has yet to read a copy shortcut, if any."""
 
 
 class Stamp(NamedTuple):

@@ -47,6 +47,7 @@ NO_VIDEO: Final = "there was no live video of the desktop"
 NO_KEY: Final = "no key can type one of the characters"
 SPLIT_CLICK: Final = "a delay split a double click"
 STRETCHED_CLICK: Final = "a delay turned a click into a long press"
+LATE_COPY: Final = "{} does not respond, and may still copy over what was pasted"
 NOT_ON_CLIPBOARD: Final = "what was pasted did not reach the desktop's clipboard"
 TOO_LONG: Final = f"the clipboard accepts up to {TEXT_BYTES_MAX // 1000} kB of text"
 
@@ -231,7 +232,9 @@ class InputQueue:
         """Return whether the first waiting event is passed over, which loses nothing."""
         event, stamp = stream.waiting[0]
         if event is SETTLE:
-            return self._state.is_settled or self.has_expired(stream, now)
+            is_last = all(later is END for later, _ in islice(stream.waiting, 1, None))
+            awaits_copy = is_last and self._state.copying_program  # a viewer holds its paste back until this is done
+            return (self._state.is_settled and not awaits_copy) or self.has_expired(stream, now)
         if self._is_hover(stream, event):
             return (
                 bool(refusal) or self._is_taken(stream) or not self._state.is_visible or self.has_expired(stream, now)
@@ -247,8 +250,11 @@ class InputQueue:
         """Return why the desktop is no longer the one that the input was meant for; empty if it is."""
         if not self._state.is_visible:
             return NO_VIDEO
+        if event.kind in {"p", "u"} and self._state.copying_program:  # the viewer chose without knowing of that copy
+            return LATE_COPY.format(self._state.copying_program)
         if _is_too_old(stream, event, stamp, now):
-            return TOO_OLD
+            program = self._state.busy_program or (self._state.copying_program if event.is_paste_key else "")
+            return f"{TOO_OLD}, because {program} did not respond" if program else TOO_OLD
         if self._stretches_click(stream, event, stamp, now):
             return STRETCHED_CLICK
         if stamp.seen_at < self._owner_acted_at:
@@ -263,6 +269,8 @@ class InputQueue:
     def _must_wait(self, stream: InputStream, now: float) -> bool:
         event = stream.waiting[0][0]
         if self._has_gap or self._is_taken(stream) or self._is_early(stream, now):
+            return True
+        if event.is_paste_key and self._state.copying_program:
             return True
         interval = self._click_interval(stream)
         if self._press and interval is not None:

@@ -89,6 +89,10 @@ class KeyReaders:
         self._display.flush()
         return not self._readers
 
+    def is_behind(self, window: int) -> bool:
+        """Return whether one watched program has yet to process its input. Does not block."""
+        return not self.caught_up() and window in self._readers
+
     def allow_keymap_change(self) -> bool:
         """Return whether the keymap can change without the focused program missing the change. Does not block."""
         if self._change_waits_since is None:
@@ -164,6 +168,14 @@ def process_of(connection: Any, window: int) -> int:
         return 0
     reply = connection.res_query_client_ids([{"client": window, "mask": res.LocalClientPIDMask}]).ids
     return next((int(client.value[0]) for client in reply if client.value), 0)
+
+
+def program_name(connection: Any, window: int) -> str:
+    """Return the name of the program that created a window, for a message."""
+    try:
+        return Path(f"/proc/{process_of(connection, window)}/comm").read_text("utf-8", "replace").strip() or "a program"
+    except (OSError, error.XError):
+        return "a program"
 
 
 def is_main_thread_idle(process: int) -> bool | None:

@@ -9,6 +9,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from math import inf
 from typing import Final, TypeAlias
 
 from Xlib import X, Xatom, error
@@ -20,6 +21,7 @@ from node.sharing.input.key_readers import (
     is_main_thread_idle,
     is_same_client,
     process_of,
+    program_name,
 )
 from pipeline.sources.x11.display import open_display
 
@@ -30,6 +32,8 @@ PROMPT_S: Final = 0.003
 """A healthy window manager answers within this time, so waiting in place is faster than being polled again."""
 IGNORED_S: Final = 0.1
 """A window manager that is idle after this time has read the request and ignored it, as some do in a menu."""
+HANGING_S: Final = 2.0
+"""A program that takes longer is named in a loss, and only a paste goes on waiting for its copy."""
 WIDTHS: Final = 1000
 
 
@@ -48,6 +52,9 @@ class XBarrier:
         """Whether the window manager's grab may still hold the last press back."""
         self.is_drag_unread = False
         """Whether a further movement could still be merged into the last one of a drag."""
+        self.busy_program = ""
+        """The hanging program for which all input waits, if any."""
+        self._copier = (0, "")
 
     def close(self) -> None:
         """Close the connection."""
@@ -61,10 +68,18 @@ class XBarrier:
             self._waits.popleft()
         return True
 
+    def copying_program(self) -> str:
+        """Return the hanging program that has yet to read the last copy shortcut, if any."""
+        window, _ = self._copier
+        if window and not self._readers.is_behind(window):
+            self._copier = (0, "")
+        return self._copier[1]
+
     def clear(self) -> None:
         """Stop waiting."""
         self._waits.clear()
         self.is_press_unread = self.is_drag_unread = False
+        self.busy_program, self._copier = "", (0, "")
         self._readers.forget()
 
     def window_under_pointer(self) -> int:
@@ -100,7 +115,7 @@ class XBarrier:
 
     def after_clipboard_key(self, *, is_paste: bool) -> None:
         """Note that the last shortcut may make the focused program copy or paste."""
-        self._waits.append(self._wait_for_clipboard(is_paste=is_paste))
+        self._waits.append(self._wait_for_paste() if is_paste else self._wait_for_copy())
 
     def _wait_for_press(self) -> Wait:
         yield from self._wait_for_manager()
@@ -127,18 +142,28 @@ class XBarrier:
         release()
         yield from self._wait_for_manager()
 
-    def _wait_for_clipboard(self, *, is_paste: bool) -> Wait:
+    def _wait_for_copy(self) -> Wait:
+        focus = self._readers.focus()
+        yield from self._wait_for_program(focus, 0 if focus == self._copier[0] else HANGING_S)
+        self._copier = (focus, program_name(self._display, focus)) if self._readers.is_behind(focus) else (0, "")
+        yield from self._wait_for_manager()
+
+    def _wait_for_paste(self) -> Wait:
         focus = self._readers.focus()
         yield from self._wait_for_program(focus)
-        if is_paste and (owner := self._display.get_selection_owner(self._display.get_atom("CLIPBOARD"))):
+        if owner := self._display.get_selection_owner(self._display.get_atom("CLIPBOARD")):
             for window in (owner.id, focus, owner.id):  # a program asks for the types, and then for the content
                 yield from self._wait_for_program(window)
         yield from self._wait_for_manager()
 
-    def _wait_for_program(self, window: int) -> Wait:
+    def _wait_for_program(self, window: int, seconds: float = inf) -> Wait:
         self._readers.watch(window)
-        while not self._readers.caught_up():
+        since = time.monotonic()
+        while self._readers.is_behind(window) and (waited := time.monotonic() - since) < seconds:
+            if waited > HANGING_S and not self.busy_program:
+                self.busy_program = program_name(self._display, window)
             yield
+        self.busy_program = ""
 
     def _wait_for_manager(self) -> Wait:
         self._width = self._width % WIDTHS + 1

@@ -109,7 +109,8 @@ class X11InputInjector(InputInjector):
         self._keyboard.spare.settle()
         is_settled = self._barrier.is_passed()
         is_visible = self._area() is not None
-        return DesktopState(self._focus(), self.owner_is_active, self._owner.clicks, is_visible, is_settled)
+        programs = self._barrier.busy_program, self._barrier.copying_program()
+        return DesktopState(self._focus(), self.owner_is_active, self._owner.clicks, is_visible, is_settled, *programs)
 
     def _focus(self) -> int:
         """Return the top-level window that has the focus, which programs move between their inner windows."""
