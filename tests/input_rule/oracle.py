@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 LIMIT_S, UPLOAD_LIMIT_S = 20, 120
 DOUBLE_CLICK_S = 0.4
+PAUSE_S, PAUSE_SHARE, PAUSE_TOLERANCE_S = 4, 0.9, 0.4
 _BLOCKING = {"pause", "confirmation", "gap", "owner"}
 FORBIDDEN = {
     "key": {*_BLOCKING, "keyboard", "switching", "pressed"},
@@ -62,6 +63,7 @@ def violations(guests, effects, owner_switches):
             yield "order: input was repeated or overtaken"
         for run in runs:
             yield from _check_prefix(run, applied)
+            yield from _check_pauses(run, {effect[:2]: effect.at for effect in own})
         others = [effect.at for effect in effects if effect.kind == "click" and effect[:2] not in actions]
         yield from _check_times([(actions[effect[:2]], effect) for effect in own], owner_switches + others)
 
@@ -79,6 +81,13 @@ def _check_prefix(run, applied):
         yield f"report: {amounts} are missing from {missing[:1]} on, but the guest read {run.report!r}"
     if not run.report.isascii():
         yield f"disclosure: {run.report!r}"
+
+
+def _check_pauses(run, applied_at):
+    for first, second in pairwise(action for action in run.actions if action[:2] in applied_at):
+        made_s, applied_s = second.at - first.at, applied_at[second[:2]] - applied_at[first[:2]]
+        if applied_s < PAUSE_SHARE * min(made_s, PAUSE_S) - PAUSE_TOLERANCE_S:
+            yield f"pause: {second} came after {applied_s:.2f} s instead of {made_s:.2f} s"
 
 
 def _check_times(pairs, switches):

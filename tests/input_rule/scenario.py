@@ -61,7 +61,7 @@ class Scenario:
             case "click", (x, y), at:  # the second half of a double click
                 return any(first[:2] == ("click", (x, y - 1)) and at - first.at < 0.3 for first in run.actions)
             case "release", _, _:
-                return bool({"owner", "reconnection"} & {*self._causes})
+                return "long press" in run.report or bool({"owner", "reconnection"} & {*self._causes})
         return False
 
     def _draw(self, purpose):

@@ -81,6 +81,11 @@ def test_host_that_ignores_a_click_but_types_its_keys_is_detected(script, monkey
     assert_detected("key after lost release", script, ["owner"], ["click", "type"])
 
 
+def test_host_that_drops_the_guests_pauses_is_detected(script, monkeypatch):
+    monkeypatch.setattr(InputQueue, "_is_early", lambda *_: False)
+    assert_detected("pause", script, ["stall"], ["switch", "scroll"])
+
+
 def test_viewer_that_ends_a_drag_halfway_is_detected(script):
     faulty = skipping_while_stale(script, "movePointer", "sequence.pressed.size")
     assert_detected("invented release", faulty, ["stall"], ["drag"])

@@ -45,6 +45,13 @@ def test_unacknowledged_entries_are_resent_with_their_original_stamps(run):
     assert ({(entry["at"], entry["seen"]) for entry in sent}, loss) == ({(0, 7)}, None)
 
 
+@pytest.mark.parametrize(("rest_ms", "positions"), [(1000, [1, 2, 3]), (121_000, [1, 3])])
+def test_movements_without_a_connection_are_merged_only_once_they_are_too_old(run, rest_ms, positions):
+    move = f"for (const x of [1, 2, 3]) {{ sequence.add([['m', x, 0]]); now += x === 1 ? 10 : {rest_ms} }}"
+    sent, _ = run(f"sequence.disconnect(); {move}; sequence.connect()")
+    assert [entry["do"][0][1] for entry in sent] == positions
+
+
 def test_loss_counts_everything_until_the_guest_continues(run):
     losing = """
         type("ok"); type("a😀cd"); report(1, {lost: "why", partial: 2})

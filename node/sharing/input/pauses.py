@@ -18,6 +18,8 @@ REST_S: Final = 2.0
 """The same after a movement, which is enough for a submenu or a tooltip."""
 TYPING_S: Final = 0.4
 """A shorter interval between two characters is no pause. Qt's type-ahead search starts again after this time."""
+JITTER_S: Final = 0.25
+"""What a pause between characters may lose once the guest sees the first, so that jitter does not slow the echo."""
 FLIGHT_S: Final = 0.1
 """A pointer that covers more than NEAR_PIXELS within this time is only passing."""
 NEAR_PIXELS: Final = 8
@@ -88,7 +90,7 @@ def _kept(mark: _Mark, event: InputEvent, stamp: Stamp) -> float:
     """Return the part of the interval between two events that can carry meaning."""
     interval, is_seen = stamp.time - mark.made_at, stamp.seen_at > mark.applied_at
     if mark.event.is_typing and event.is_typing and (is_seen or interval < TYPING_S):
-        return interval - TYPING_S  # so that jitter does not slow down the echo of a slow typist
+        return 0.0 if interval < TYPING_S else interval - JITTER_S
     is_flight = mark.event.kind == event.kind == "m" and dist(mark.event.values, event.values) > NEAR_PIXELS
     if is_flight and interval < FLIGHT_S:
         return 0.0
