@@ -25,7 +25,8 @@ MONTH_MS: Final = 365 * 86_400_000 // 12
 TURNOVER: Final = 0.56
 """The share of its stored data that a node receives each month as new and repaired replicas.
 
-This and OTHER_BYTES are the results for the default network of `lucid-netsim what-if` (docs/reference/simulations.md).
+This and OTHER_BYTES are the results for the default network of `lucid-netsim what-if`; see
+docs/reference/simulation-results.md.
 """
 OTHER_BYTES: Final = 700_000_000
 """A month of consensus, gossip and lookups, in a network that fills a node's gossip meshes."""
