@@ -14,12 +14,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from node.access.desktops.sandbox import prepare_transfers
-from node.access.devices import AccessDevice
 from node.appliance.access_units import account_socket, account_transfers
-from node.exits import UnavailableError
-from node.home.data_directory import Home
-from pipeline.proofs.rights import Right
 
 LOGOUT_S: Final = 5.0
 """How long to wait for systemd to end a session. It goes on doing so afterwards."""
@@ -106,19 +101,3 @@ async def _log_out(shell: trio.SocketStream) -> None:
         await shell.send_eof()
         async for _ in shell:
             pass
-
-
-def transfer_directory(home: Home, device: AccessDevice) -> Path | None:
-    """Return the directory for the transfers of a virtual desktop, or None for the owner's usual one.
-
-    Raises OSError or UnavailableError.
-    """
-    if not (account := device.desktop.account):
-        return prepare_transfers(home, device.id) if device.desktop.is_sandboxed else None
-    if not {Right.UPLOAD, Right.DOWNLOAD} & {*device.rights}:
-        return None
-    if not account_transfers(account).is_dir():
-        raise UnavailableError(
-            f"file transfer is not set up for {account}: run `sudo lucid-node access on` on the machine"
-        )
-    return account_transfers(account)

@@ -9,6 +9,7 @@ from node.access.calls import KEEP_VISIT, KeepVisitArguments, apply_changes
 from node.access.desktops.sandbox import prepare_transfers
 from node.access.devices import AccessDevice, DeviceDesktop, Factor, change_refusal, editing, keeps_former_desktop
 from node.access.managing.actions import AddedDevice, DeviceRequest, expiry_after, new_credential
+from node.access.managing.overview import admission_warning
 from node.access.managing.presets import usual_rights
 from node.control.client import ask
 from node.exits import UnavailableError, UsageError
@@ -93,6 +94,11 @@ class DeviceChange:
                 "(--visit keep), or end it if it may be a stranger's (--visit end)"
             )
         return is_visiting
+
+    def new_admission_warning(self, device: AccessDevice, recorder: int) -> str:
+        """Return the warning that this change would shut the owner out, if it would. Raises CommandError."""
+        changed = _with_terms(device, self.checked(device, recorder))
+        return "" if admission_warning(device) else admission_warning(changed)
 
     def _desktop(self, desktop: DeviceDesktop) -> DeviceDesktop:
         application, storage = _or_else(self.application, desktop.application), self.storage_bytes

@@ -5,6 +5,7 @@ from typing import TypedDict
 
 from node.access.calls import ListenerState, apply_changes
 from node.access.desktops.sandbox import desktop_files
+from node.access.desktops.transfers import transfer_directory
 from node.access.devices import AccessDevice, DesktopChoice, DeviceState, device_state, load_record
 from node.access.visiting.valid_settings import settings_warning
 from node.appliance.access_units import ACCESS_UNIT
@@ -31,11 +32,14 @@ class AccessDeviceRow(TypedDict):
     application: str
     """Only the program's name, because its arguments may hold a password."""
     home: str | None
+    transfers: str | None
+    """The directory of its uploads and downloads, if it may make any."""
     layout: str
     storage_bytes: int | None
     """The sandbox's limit, or None for the default."""
     owner: bool
     needs_admission: bool
+    admission_warning: str
     idle_s: int | None
     has_policy: bool
     added: int
@@ -78,14 +82,16 @@ def access_overview(home: Home) -> AccessOverview:
             rights=[*device.rights],
             desktop=device.desktop.choice.name.lower(),
             account=device.desktop.account,
-            sandbox=device.desktop.is_sandboxed and device.desktop.choice is not DesktopChoice.LOGIN,
+            sandbox=device.desktop.has_sandbox,
             session_command=device.desktop.session,
             application=device.desktop.application and application_name(device.desktop.application),
             home=sandbox_home(home, device),
+            transfers=usable_transfers(home, device),
             layout=device.desktop.layout,
             storage_bytes=device.desktop.storage_bytes,
             owner=device.is_owner,
             needs_admission=device.needs_admission,
+            admission_warning=admission_warning(device),
             idle_s=device.idle_s,
             has_policy=device.policy is not None,
             added=device.added,
@@ -119,8 +125,12 @@ def _reachability(listener: ListenerState | None) -> str:
 
 def sandbox_home(home: Home, device: AccessDevice) -> str | None:
     """Return where the home directory of a device's sandbox is stored, if it has one."""
-    has_sandbox = device.desktop.is_sandboxed and device.desktop.choice is not DesktopChoice.LOGIN
-    return str(desktop_files(home, device.id) / "home") if has_sandbox else None
+    return str(desktop_files(home, device.id) / "home") if device.desktop.has_sandbox else None
+
+
+def usable_transfers(home: Home, device: AccessDevice) -> str | None:
+    """Return the directory of a device's uploads and downloads, if it may make any."""
+    return str(transfer_directory(home, device)) if device.transfers_files else None
 
 
 def client_key_text(key: bytes) -> str:
@@ -132,6 +142,21 @@ def saving_command(link: DeviceLink) -> str:
     """Return the command with which a device that runs Lucid saves its link."""
     key = f" --client-key {client_key_text(link.client_key)}" if link.client_key else ""
     return f"lucid-node machines add NAME {shell_word(link.text())}{key}"
+
+
+def admission_warning(device: AccessDevice) -> str:
+    """Return how waiting for admission would shut the absent owner out; empty for a guest's device."""
+    if not (device.is_owner and device.needs_admission):
+        return ""
+    return (
+        f"“{device.name}” is your own device, but its visits wait until someone admits them. While you are away, "
+        f"that shuts you out: undo it with `lucid-node access change {shell_word(device.name)} --admit auto`."
+    )
+
+
+def device_warnings(device: AccessDevice) -> list[str]:
+    """Return what the owner must know about a device that was added or changed."""
+    return [warning for warning in (separation_warning(device), admission_warning(device)) if warning]
 
 
 def separation_warning(device: AccessDevice) -> str:

@@ -1,6 +1,7 @@
 """The `access` commands that list and change the devices and the address."""
 
 import argparse
+import os
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -9,6 +10,7 @@ import trio
 
 from node.access.desktops.control import restart_desktop
 from node.access.desktops.sandbox import desktop_files
+from node.access.desktops.transfers import transfer_directory
 from node.access.devices import AccessDevice, AccessRecord, DeviceState, Factor, device_state, load_record
 from node.access.managing.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
 from node.access.managing.changes import change_device
@@ -18,10 +20,12 @@ from node.access.managing.overview import (
     AccessOverview,
     access_overview,
     client_key_text,
+    device_warnings,
     saving_command,
     separation_warning,
 )
 from node.access.managing.promotion import promote_guest
+from node.access.managing.revocation import RemainingAccount, remaining_account
 from node.appliance.service import BOOTED
 from node.commands.access.device_options import add_changeable_options, read_device_change
 from node.commands.confirming import add_yes
@@ -39,6 +43,13 @@ from node.wallet.sign_in_factors import otpauth
 from pipeline.clock import wall_ms
 
 _FACTORS: Final = {"password": "password", "totp": "TOTP code", "node_key": "node key"}
+_WAYS_TO_RUN: Final = {
+    "logins": "logins, also with SSH keys",
+    "cron": "cron jobs",
+    "at": "at jobs",
+    "services": "lingering user services",
+    "processes": "running processes",
+}
 _NEW_LINKS: Final = "Every device then needs its new link."
 
 
@@ -80,6 +91,8 @@ def print_overview(_args: argparse.Namespace, home: Home, console: Console) -> i
         console.say(f"Address: {overview['address']}{' (needs a client key)' * overview['client_auth']}")
     for row in overview["devices"]:
         console.say("", *_describe_device(row))
+        if row["admission_warning"]:
+            console.warn(row["admission_warning"])
     console.say(*describe_suspended(overview))
     grants, names = given_grants(home), PeerNames(home.names)
     for grant in grants:
@@ -110,6 +123,7 @@ def _describe_device(row: AccessDeviceRow) -> list[str]:
         "application": row["application"],
         "layout": row["layout"],
         "home": row["home"],
+        "transfers": row["transfers"],
         "may store": size(row["storage_bytes"]) if row["storage_bytes"] else "",
         "admission": "waits until you admit it" * row["needs_admission"],
         "idle limit": span(1000 * row["idle_s"]) if row["idle_s"] else "",
@@ -167,8 +181,14 @@ def run_link(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Change a device. Exit with 3 if the listener does not confirm it."""
-    changed = change_device(home, args.name, read_device_change(args))
+    """Change a device. Exit with 1 if the user declines, and with 3 if the listener does not confirm it."""
+    change = read_device_change(args)
+    # The change ends the device's visit, in which the owner may be typing this, so a later warning is not enough.
+    if console.is_interactive and not console.as_json:
+        warning = change.new_admission_warning(_record(home).find(args.name), home.path.stat().st_uid)
+        if warning and not console.confirm(f"{warning} Continue?", "nothing was changed", yes=False):
+            return NO
+    changed = change_device(home, args.name, change)
     device = changed.device
     until = f" until {format_time(device.expires)}" if device.expires else ""
     console.say(
@@ -187,7 +207,7 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     elif changed.needs_restart:
         console.say(f"Its desktop runs as before, until `lucid-node access restart {shell_word(device.name)}`.")
-    console.warn(*filter(None, [separation_warning(device), changed.problem]))
+    console.warn(*filter(None, [*device_warnings(device), changed.problem]))
     _warn_if_refused(console, home, [device])
     console.result(
         {
@@ -196,6 +216,7 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
             "expires": device.expires,
             "idle_s": device.idle_s,
             "visit": changed.visit,
+            "warnings": device_warnings(device),
             **secrets,
         }
     )
@@ -226,9 +247,12 @@ def run_revoke(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Revoke a device, and offer a new address."""
     device = revoke_device(home, args.name)
     console.say(f"Revoked “{device.name}”. Any visit and virtual desktop of it have ended.")
-    if (files := desktop_files(home, device.id)).exists():
+    files = desktop_files(home, device.id) if device.desktop.has_sandbox else transfer_directory(home, device)
+    if os.path.exists(files):
         console.say(f"Its files remain in {files}")
-    result: dict[str, object] = {"name": device.name, "revoked": True}
+    if account := remaining_account(home, device):
+        console.say(*_describe_account(account))
+    result: dict[str, object] = {"name": device.name, "revoked": True, "account": account}
     is_wanted = args.new_address
     if not is_wanted:
         console.say("Whoever has its link can still tell when this machine is online, until the address is replaced.")
@@ -238,6 +262,17 @@ def run_revoke(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say("To replace it, run `lucid-node access address --new`.")
     console.result(result | (_print_links(console, home, change_address(home, is_new=True)) if is_wanted else {}))
     return DONE
+
+
+def _describe_account(account: RemainingAccount) -> list[str]:
+    others = f" This also locks out {', '.join(account['devices'])}." if account["devices"] else ""
+    return [
+        "",
+        f"The account {account['name']} is not locked by this, and can still run programs unrecorded.",
+        f"To end each of these, run the commands in this order.{others}",
+        *(f"  {_WAYS_TO_RUN[way]:<28}{command}" for way, command in account["commands"].items()),
+        "",
+    ]
 
 
 def run_confirm(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -14,7 +14,7 @@ from node.access.devices import load_record
 from node.access.machine.diagnosis import check_machine
 from node.access.machine.trial import desktop_problems
 from node.access.managing.actions import AddedDevice, DeviceRequest, add_device, turn_off, turn_on
-from node.access.managing.overview import access_overview, sandbox_home, separation_warning
+from node.access.managing.overview import access_overview, device_warnings, sandbox_home, usable_transfers
 from node.appliance import access_units, service
 from node.commands.access.device_options import add_device_options, read_device_request
 from node.commands.access.devices import describe_state, describe_suspended, link_fields, print_link, print_secrets
@@ -174,9 +174,10 @@ def _print_device(console: Console, home: Home, added: AddedDevice) -> dict[str,
     fields["home"] = directory = sandbox_home(home, device)
     if directory and device.desktop.application:
         console.say(f"The application's home directory is {directory}")
-    if warning := separation_warning(device):
-        console.warn(warning)
-    return fields
+    if transfers := usable_transfers(home, device):
+        console.say(f"Its uploads and downloads are in {transfers}")
+    console.warn(*device_warnings(device))
+    return fields | {"transfers": transfers, "warnings": device_warnings(device)}
 
 
 def define_on(parser: CommandParser) -> None:

@@ -25,6 +25,7 @@ from node.access.managing.grants import given_grants, revoke_given_grant
 from node.access.managing.overview import access_overview, client_key_text, saving_command, separation_warning
 from node.access.managing.presets import DeviceUser, is_usually_sandboxed, usual_rights
 from node.access.managing.promotion import promote_guest
+from node.access.managing.revocation import remaining_account
 from node.exits import CommandError, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.sharing.calls import DESKS
@@ -133,9 +134,11 @@ async def confirm_device(request: Request, ask: DaemonClientDep, who: Authentica
 
 
 @router.post("/revoke", dependencies=[logs("revoke device")])
-async def revoke_device(ask: DaemonClientDep, sent: Form) -> Response:
-    """Revoke a device, and offer a new address."""
-    await ask.run_in_thread(actions.revoke_device, sent["name"])
+async def revoke_device(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Revoke a device, say what its account can still run, and offer a new address."""
+    device = await ask.run_in_thread(actions.revoke_device, sent["name"])
+    if account := await ask.run_in_thread(remaining_account, device):
+        return await _page(request, ask, has_revoked=True, remaining=account)
     return see_other("/access?revoked")
 
 

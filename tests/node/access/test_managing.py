@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from consensus.records import pack
-from node.access.devices import change_refusal, editing
+from node.access.devices import DeviceDesktop, change_refusal, editing
 from node.access.managing.changes import DeviceChange, change_device
 from node.admin_log.files import LogFiles
 from node.cli import main
@@ -152,3 +152,42 @@ def test_device_is_read_only_from_its_own_note(name):
     note = device_note(name, "a password")
     assert device_in(2 * pack(Incident(wall_ms(), False, note))) == name
     assert device_in(pack(Incident(wall_ms(), False, f"dwhatxx{note}"))) is None
+
+
+def test_admission_warns_only_if_it_shuts_the_owner_out(home, run, capsys):
+    def warns(*words):
+        return any("shuts you out" in warning for warning in run("access", *words)["warnings"])
+
+    assert not warns("add", "bob", "--totp", "--guest", "--admit", "ask")
+    assert warns("change", "bob", "--owner")
+    assert not warns("change", "bob", "--admit", "auto")
+    assert warns("add", "my laptop", "--totp", "--owner", "--admit", "ask")
+    assert [bool(row["admission_warning"]) for row in run("access")["devices"]] == [False, True]
+    main(["--home", str(home.path), "access"])
+    assert "`lucid-node access change 'my laptop' --admit auto`" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("typed", "code"), [("\n", 1), ("y\n", 0)])
+def test_owner_at_a_terminal_is_asked_before_being_shut_out(home, monkeypatch, capsys, typed, code):
+    add(home, totp=True, is_owner=True)
+    monkeypatch.setattr(Console, "is_interactive", True)
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+    assert main(["--home", str(home.path), "access", "change", "laptop", "--admit", "ask"]) == code
+    assert "shuts you out" in capsys.readouterr().out
+    assert stored(home).needs_admission == (code == 0)
+
+
+def test_revocation_says_what_the_account_can_still_run(home, run, capsys):
+    for name in ("phone", "laptop"):
+        add(home, name, totp=True, desktop=DeviceDesktop(account="nobody", is_sandboxed=False))
+    add(home, "sandboxed", totp=True)
+    assert run("access", "revoke", "sandboxed")["account"] is None
+    account = run("access", "revoke", "phone")["account"]
+    assert (account["name"], account["devices"]) == ("nobody", ["laptop"])
+    assert [*account["commands"]] == ["logins", "cron", "at", "services", "processes"]
+    assert main(["--home", str(home.path), "access", "revoke", "laptop"]) == 0
+    printed = capsys.readouterr().out
+    for text in ("SSH keys", "cron jobs", "sudo usermod --lock --expiredate 1 nobody", *account["commands"].values()):
+        assert text in printed
+    assert "also locks out" not in printed

@@ -123,6 +123,7 @@ async def test_folder_download_omits_what_guests_may_not_have(tmp_path: Path) ->
     (shared / "docs/file").symlink_to(tmp_path / "outside/x")
     (shared / "link").symlink_to(tmp_path / "outside")
     os.mkfifo(shared / "docs/pipe")
+    (shared / "docs/nothing").mkdir()
     os.utime(shared / "docs/empty", (0, 0))
     async with transfer_harness(shared, Right.DOWNLOAD, offers_folders=True) as one:
         one.stage.desk.grants.policy = replace(UNRESTRICTED, no_files=("*.pem",))
@@ -131,7 +132,7 @@ async def test_folder_download_omits_what_guests_may_not_have(tmp_path: Path) ->
         kind, fields = (await one.trail(1))[0]
         assert (kind, fields["files"], fields["digest"]) == ("download", 4, blake3(data).hexdigest())
         assert build_file_list(sorted(one.files.listing())) == [
-            {"name": "docs (1).zip", "size": len(data), "folder": True},
+            {"name": "docs (1).zip", "size": len(data), "folder": True, "omitted": 7, "renamed": 1},
             {"name": "docs.zip", "size": 6},
         ]
         one.breaks_after = 200

@@ -238,3 +238,19 @@ async def test_a_guest_is_promoted_from_the_guest_list(ann: Operator, monkeypatc
     monkeypatch.setattr("node.web.pages.remote.is_headless_service", lambda: True)
     in_service = unescape((await ann.client.get("/remote")).text)
     assert ("/access/promote" in in_service, "lucid-node access promote abab" in in_service) == (False, True)
+
+
+async def test_page_warns_of_a_lockout_and_of_a_revoked_device_s_account(ann: Operator) -> None:
+    for name in ("phone", "tablet"):
+        add(
+            ann.home, name, totp=True, desktop=DeviceDesktop(account="nobody", is_sandboxed=False), needs_admission=True
+        )
+    assert "is your own device" not in (await ann.client.get("/access")).text
+    fields = {"user": "owner", "ask": "1", "desktop": "login", "name": "laptop"}
+    status, page = await ann.post("/access/add", fields)
+    assert (status, "“laptop” is your own device" in page) == (200, True)
+    assert f"<code>{access_overview(ann.home)['devices'][-1]['transfers']}</code>" in page
+    status, page = await ann.post("/access/revoke", {"name": "phone", "code": ""})
+    assert status == 200
+    for text in ("cron jobs", "--expiredate 1 nobody", "also locks out tablet", "until you replace the address"):
+        assert text in page
