@@ -92,6 +92,8 @@ class VisitOrder:
     since: Annotated[Millis | None, _DECIMAL] = None
     """When the virtual desktop started; None for the logged-in one."""
     application: str = ""
+    taken_over: _Flag = False
+    """Whether an earlier visit has started that application's desktop."""
     variables: Annotated[dict[str, str], REST] = field(default_factory=dict)
 
 
@@ -132,10 +134,19 @@ class IdleLimit:
 
 
 @dataclass(frozen=True, slots=True)
+class DeviceExpiry:
+    """Gives a visit its device's new expiry, or none with 0."""
+
+    expires: Annotated[Millis, _DECIMAL]
+
+
+@dataclass(frozen=True, slots=True)
 class StopVisit:
     """Tells a visit's process to end its session, and why."""
 
     stop: str
+    handover: _Flag = False
+    """Whether the desktop's only application keeps running for the device's next visit."""
 
 
 async def expect_message(channel: ChildChannel, if_gone: str, *kinds: type[Message]) -> Message:

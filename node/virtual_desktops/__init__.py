@@ -6,6 +6,7 @@
     application/   the session of a desktop with one application and nothing else
     sandbox/       what the session's programs can reach
     processes.py, restarts.py, resizing.py   end its programs, start a failed session again, and follow a guest's window
+    windows.py     lists its windows, and keeps them on the screen
 
 `share` runs one for a single session. Unattended access keeps one for each device (node/access/desktops).
 """

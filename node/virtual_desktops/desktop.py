@@ -16,9 +16,6 @@ from pathlib import Path
 from typing import Final
 
 import trio
-from Xlib import X
-from Xlib.error import BadWindow
-from Xlib.protocol.event import ClientMessage
 
 from node.control.guest_processes import FRESH_DESKTOP, LIMIT_MARK
 from node.exits import UnavailableError
@@ -33,6 +30,7 @@ from node.virtual_desktops.sandbox.bubblewrap import (
     wrap_with_owners_files,
 )
 from node.virtual_desktops.sandbox.guest_folders import GuestFolders
+from node.virtual_desktops.windows import ask_manager, managed_windows
 from node.virtual_desktops.workspace.root_window import paint
 from node.virtual_desktops.workspace.session_script import SESSION_SCRIPT, settings_arguments
 from node.virtual_desktops.x_server import speaker_socket
@@ -167,22 +165,12 @@ async def maximise_terminal(display: str) -> None:
 def _maximise_first_window(display: str) -> bool:
     """Ask the window manager to maximise the first window besides the panel, and return whether there is one."""
     with closing(open_display(display)) as connection, XErrorTranslator(display):
-        root, atom = connection.screen().root, connection.intern_atom
-        listed = root.get_full_property(atom("_NET_CLIENT_LIST"), X.AnyPropertyType)
-        if listed is None:
-            return False
-        windows = [connection.create_resource_object("window", window) for window in listed.value]
-        try:
-            terminal = next(window for window in windows if "tint2" not in (window.get_wm_class() or ()))
-        except (StopIteration, BadWindow):  # the panel replaces its window whenever the display changes size
-            return False
-        states = [atom("_NET_WM_STATE_MAXIMIZED_HORZ"), atom("_NET_WM_STATE_MAXIMIZED_VERT")]
-        request = ClientMessage(
-            window=terminal, client_type=atom("_NET_WM_STATE"), data=(32, [_ADD_STATE, *states, 0, 0])
-        )
-        root.send_event(request, event_mask=X.SubstructureRedirectMask | X.SubstructureNotifyMask)
-        connection.sync()
-        return True
+        windows = managed_windows(connection)
+        if windows:
+            states = (connection.get_atom(f"_NET_WM_STATE_MAXIMIZED_{way}") for way in ("HORZ", "VERT"))
+            ask_manager(connection, windows[0], "_NET_WM_STATE", _ADD_STATE, *states)
+            connection.sync()
+        return bool(windows)
 
 
 async def _choose_sandbox(

@@ -42,6 +42,7 @@ _EVENTS: Final = {
     "end": "Trail ended",
     "application": "Application started",
     "application_end": "Application ended",
+    "application_kept": "Application kept between visits",
     "pause": "Recording paused",
     "resume": "Recording resumed",
     "gap": "Not recorded",

@@ -108,7 +108,7 @@ async def test_account_gets_a_login_session_that_ends_with_its_device(offline_se
 
 
 @pytest.mark.parametrize("options", [(), ("--account", "bob")])
-async def test_application_runs_once_and_ends_with_a_killed_listener(offline_server, options):
+async def test_application_runs_once_is_taken_over_and_ends_with_a_killed_listener(offline_server, options):
     server = offline_server
     words = ("access", "on", "kiosk", "--app", "date >>runs && xterm", *options)
     device = json.loads(server.container.lucid(*words, *OPTIONS))
@@ -118,7 +118,15 @@ async def test_application_runs_once_and_ends_with_a_killed_listener(offline_ser
         return not await server.run("pgrep", "Xvfb|xterm", check=False)
 
     async with visiting(server, device) as guest:
-        assert await guest.runs("wc -l <runs >out", files / "out") == "1\n", "the trial desktop must not run it"
+        assert await guest.runs("work=unsaved; wc -l <runs >out", files / "out") == "1\n", "not in the trial desktop"
+    async with visiting(server, device) as guest:
+        assert await guest.runs("echo $work >kept", files / "kept") == "unsaved\n"
+        await server.lucid("access", "restart", "kiosk")
+    await awaited("end of the application", has_no_programs)
+    async with visiting(server, device):
+        await awaited("application", lambda: server.run("pgrep", "xterm", check=False))
+    async with visiting(server, device) as guest:
+        assert await guest.runs("wc -l <runs >again", files / "again") == "2\n"
         await server.run("systemctl", "kill", "--signal=KILL", ACCESS)
     await awaited("end of the application", has_no_programs)
 

@@ -45,5 +45,5 @@ async def test_application_waits_for_the_guest_and_is_named_by_the_proof(folder,
                 await awaited("warning", lambda: "has failed with exit status 1" in capfd.readouterr().err)
         assert await share.interrupt() == 0
     verdict = json.dumps(await typed(owner, "verify", "last"), ensure_ascii=False)
-    assert "only the application “xterm && false”" in verdict
+    assert "this desktop offered only one application" in verdict
     assert "Zk4-title" not in verdict

@@ -94,7 +94,7 @@ class VirtualDesktops:
 
     async def open(self, device: AccessDevice) -> DesktopDescription:
         """Return a device's desktop, and start it if necessary. Raises UnavailableError."""
-        await _check_login(device.desktop)
+        await check_login(device.desktop)
         order = replace(self._order(device.id, device.desktop), shared=True, lasting=self._are_lasting)
         while desktop := self._running.get(device.id):
             await desktop.has_started.wait()
@@ -111,7 +111,7 @@ class VirtualDesktops:
         self, device: str, desktop: DeviceDesktop, *, is_trial: bool = False
     ) -> AsyncIterator[DesktopDescription]:
         """Run a separate desktop during the block. Raises UnavailableError or OSError."""
-        await _check_login(desktop)
+        await check_login(desktop)
         with closing(await _launch_desktop(self._home)) as channel:
             try:
                 await channel.send(replace(self._order(device, desktop), trial=is_trial))
@@ -194,7 +194,8 @@ async def _launch_desktop(home: Home) -> ChildChannel:
         return ChildChannel(ours.dup())
 
 
-async def _check_login(desktop: DeviceDesktop) -> None:
+async def check_login(desktop: DeviceDesktop) -> None:
+    """Raise UnavailableError if a desktop's account may not log in now."""
     if desktop.account and (refusal := await login_refusal(desktop.account)):
         raise UnavailableError(refusal)
 

@@ -159,7 +159,7 @@ class AccessListener:
 
     async def restart_desktop(self, device: str) -> bool:
         """End a device's virtual desktop once its visit is sealed, and return whether it was running."""
-        if device not in self.desktops.devices:
+        if device not in self.desktops.devices and not self.visits.has_application(device):
             return False
         while self.visits.is_sealing(device):
             for visit in self.visits.running:

@@ -16,6 +16,7 @@ with permanent_imports():
 
     from consensus.ids import NodeId, SessionId
     from node.access.children import (
+        DeviceExpiry,
         GuestAdmitted,
         GuestWaiting,
         IdleLimit,
@@ -25,9 +26,9 @@ with permanent_imports():
         VisitSession,
         run_child,
     )
-    from node.access.desktops.accounts import transfer_directory
     from node.access.desktops.login_desktop import SESSION_VARIABLES
     from node.access.desktops.sandbox import desktop_files
+    from node.access.desktops.transfers import open_transfers, transfer_directory
     from node.access.devices import AccessDevice, Factor
     from node.access.machine.sleep import inhibit_sleep
     from node.access.reports import unlocked_alert
@@ -57,6 +58,7 @@ with permanent_imports():
     from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
     from node.wallet.child_keys import receive_keys
     from pipeline.child_channel import ChildChannel
+    from pipeline.clock import wall_ms
     from pipeline.programs import enter
     from pipeline.proofs.rights import Right, known_rights
     from pipeline.proofs.wording import RESCUE, RUNNING_SINCE, Published, Wording, public_part
@@ -78,9 +80,16 @@ class _VisitObserver(ShareObserver):
         self._has_application_failed = False
         self._idle_s = order.device.idle_s
         self._idle_watch = trio.CancelScope()
+        self._expires = order.device.expires
+        self._rescue_ends = wall_ms() + 1000 * RESCUE_S if rescue and order.application else inf
         self._opened = trio.Event()
         self._commands: HostCommandHandler | None = None
         self.stop = trio.Event()
+        self.handover = trio.Event()
+
+    def closes_at(self) -> float:
+        """Return when a time limit closes the programs of the virtual desktop."""
+        return min(self._expires or inf, self._rescue_ends)
 
     def warn(self, message: str) -> None:
         EventLog().warning("device.visit", warning=message)
@@ -107,7 +116,7 @@ class _VisitObserver(ShareObserver):
         await self._opened.wait()
         desktop = commands.desktop
         for notice in _notices(self._home, self._order, self._rescue):
-            desktop.say(notice)
+            desktop.say(notice, is_notice=True)
         await self._channel.send(VisitSession(desktop.opening.session.hex(), self._rescue))
         async with bare_nursery() as nursery:
             nursery.start_soon(self._report_waiting, desktop)
@@ -137,7 +146,7 @@ class _VisitObserver(ShareObserver):
         while True:
             with trio.CancelScope() as self._idle_watch:
                 if self._idle_s:
-                    await end_when_idle(desktop, self._idle_s)
+                    await end_when_idle(desktop, self._idle_s, is_application=bool(self._order.application))
                 await trio.sleep_forever()
 
     def on_link_declined(self, guest: NodeId) -> None:  # noqa: ARG002
@@ -146,11 +155,20 @@ class _VisitObserver(ShareObserver):
             self._commands.desktop.send_status()
 
     async def follow_orders(self) -> None:
-        """Take on new idle limits, and end the visit when the listener says so or has gone."""
-        while isinstance(order := await self._channel.receive(IdleLimit, StopVisit), IdleLimit):
-            self._idle_s = order.idle
-            self._idle_watch.cancel()
-        await (self._end(order.stop) if isinstance(order, StopVisit) else self._end_without_listener())
+        """Take on new time limits, and end the visit when the listener says so or has gone."""
+        while order := await self._channel.receive(IdleLimit, DeviceExpiry, StopVisit):
+            match order:
+                case IdleLimit(idle_s) if idle_s != self._idle_s:
+                    self._idle_s = idle_s
+                    self._idle_watch.cancel()
+                case DeviceExpiry(expires):
+                    self._expires = expires
+                case StopVisit(why, is_handed_over):
+                    if is_handed_over:
+                        self.handover.set()
+                    await self._end(why)
+                    return
+        await self._end_without_listener()
 
     async def follow_signals(self, signals: AsyncIterator[int]) -> None:
         """Seal the session when the listener is killed."""
@@ -186,18 +204,19 @@ def _final_refusal(desktop: SharedDesktop) -> str:
     return ""
 
 
-async def end_when_idle(desktop: SharedDesktop, idle_s: int) -> None:
+async def end_when_idle(desktop: SharedDesktop, idle_s: int, *, is_application: bool = False) -> None:
     """Warn a guest who does nothing, and then end the visit. Waiting for admission does not count."""
     while not desktop.guests:
         await desktop.wait_changed()
     node, warning_s = desktop.guests[0].node, min(IDLE_WARNING_S, idle_s / 2)
+    loss = " The application is then closed, and unsaved work is lost." if is_application else ""
     desktop.note_activity()
     since = -inf
     while since != desktop.active_at:
         since = desktop.active_at
         await trio.sleep_until(since + idle_s - warning_s)
         if since == desktop.active_at:
-            desktop.say(f"This visit ends in {span(1000 * warning_s)} unless you do something.")
+            desktop.say(f"This visit ends in {span(1000 * warning_s)} unless you do something.{loss}", is_notice=True)
             await trio.sleep(warning_s)
     await desktop.end(node, f"this visit has ended, because you did nothing for {span(1000 * idle_s)}: sign in again")
 
@@ -223,17 +242,17 @@ def _notices(home: Home, order: VisitOrder, rescue: str) -> list[str]:
 
 def _notes(order: VisitOrder) -> tuple[Wording | Published, ...]:
     signed_in = device_note(order.device.name, _FACTORS[order.device.factor])
-    if order.since is None or order.device.desktop.application:
+    if order.since is None or (order.application and not order.taken_over):
         return (signed_in,)
     return signed_in, RUNNING_SINCE(order.since)
 
 
-def _application(order: VisitOrder) -> SoleApplication | None:
+def _application(order: VisitOrder, handover: trio.Event) -> SoleApplication | None:
     desktop = order.device.desktop
     if not desktop.application:
         return None
-    run = partial(request_run, order.application)
-    return SoleApplication(application_name(desktop.application), order.variables["DISPLAY"], run, desktop.layout)
+    name, run = application_name(desktop.application), partial(request_run, order.application, handover)
+    return SoleApplication(name, order.variables["DISPLAY"], run, desktop.layout, handover)
 
 
 async def _visit(home: Home, channel: ChildChannel, order: VisitOrder) -> None:
@@ -249,13 +268,13 @@ async def _visit(home: Home, channel: ChildChannel, order: VisitOrder) -> None:
         admit="ask" if device.needs_admission else "auto",
         audit_programs=home.config().audit,
         policy=device.policy,
-        files=transfer_directory(home, device) if is_virtual else None,
         sound="off" if is_virtual else "desktop" if Right.SOUND in rights else None,
         indicator=not is_virtual,
     )
     listening = socket.socket(fileno=order.listener)
     listening.set_inheritable(False)
     storage = SandboxStorage(desktop_files(home, device.id), device.desktop.storage_bytes)
+    observer = _VisitObserver(home, channel, order, rescue)
     visit = DeviceVisit(
         order.address,
         trio.SocketListener(trio.socket.from_stdlib_socket(listening)),
@@ -264,13 +283,15 @@ async def _visit(home: Home, channel: ChildChannel, order: VisitOrder) -> None:
         _notes(order) + ((public_part(f"{RESCUE}, because {rescue}", RESCUE),) if rescue else ()),
         is_virtual,
         order.gateway,
-        application=_application(order),
+        application=_application(order, observer.handover),
         is_rescue=bool(rescue),
-        upload_room=storage.room if is_virtual and device.desktop.is_sandboxed else None,
+        transfers=transfer_directory(home, device),
+        transfers_on_desktop=open_transfers(home, device, is_virtual=is_virtual),
+        upload_room=storage.room if device.desktop.has_sandbox else None,
         account=device.desktop.account if is_virtual else "",
         no_space_ending=no_space_ending(device),
+        closes_at=observer.closes_at,
     )
-    observer = _VisitObserver(home, channel, order, rescue)
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with visit.listener, bare_nursery() as nursery:
             nursery.start_soon(observer.follow_orders)

@@ -6,15 +6,17 @@ import socket
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 from typing import Final
 
 import trio
 
+from consensus.ids import Millis
 from node.access.children import (
     DesktopDescription,
+    DeviceExpiry,
     GuestAdmitted,
     GuestWaiting,
     IdleLimit,
@@ -24,7 +26,7 @@ from node.access.children import (
     VisitSession,
     expect_message,
 )
-from node.access.desktops.assignment import VirtualDesktops
+from node.access.desktops.assignment import VirtualDesktops, check_login
 from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.devices import AccessDevice, DesktopChoice, change_refusal
 from node.access.reports import AccessReports
@@ -59,6 +61,14 @@ class _NoDesktopError(UnavailableError):
     """A visit could be recorded, but its desktop is not available."""
 
 
+@dataclass(frozen=True, slots=True)
+class _ApplicationDesktop:
+    """A desktop with one application. It ends with the last visit that has it."""
+
+    description: DesktopDescription
+    stack: AsyncExitStack
+
+
 class DeviceSession:
     """One visit. Whoever knows `token` is relayed to the session's gateway, which asks for `secret`."""
 
@@ -73,8 +83,11 @@ class DeviceSession:
         self.is_waiting = device.needs_admission
         self.kept_credentials = set[str]()
         """The new second factors that the owner lets this visit outlast."""
-        self._idle_s = device.idle_s
-        self._idle_changed = trio.Event()
+        self._limits = device.idle_s, device.expires
+        self._limits_changed = trio.Event()
+        self.application: _ApplicationDesktop | None = None
+        self.is_handed_over = False
+        """Whether the device's next visit has taken over the application."""
         self.rescue = ""
         """Why this is a rescue visit; empty for any other."""
         self.has_started = trio.Event()
@@ -96,21 +109,30 @@ class DeviceSession:
                 relay.deadline = trio.current_time() + GOODBYE_S
 
     def apply_change(self, current: AccessDevice) -> None:
-        """Follow the stored device: take on its idle limit, and end if it has lost a permission."""
+        """Follow the stored device: take on its time limits, and end if it has lost a permission."""
         if current.credential in self.kept_credentials:
             current = replace(current, credential=self.device.credential)
         if why := change_refusal(self.device, current):
             self.end(why)
-        elif current.idle_s != self._idle_s:
-            self._idle_s = current.idle_s
-            self._idle_changed.set()
+        elif (current.idle_s, current.expires) != self._limits:
+            self._limits = current.idle_s, current.expires
+            self._limits_changed.set()
 
-    async def send_idle_limits(self, channel: ChildChannel) -> None:
-        """Pass each new idle limit on to the visit's process, until cancelled."""
+    async def send_limits(self, channel: ChildChannel) -> None:
+        """Pass each new idle limit and expiry on to the visit's process, until cancelled."""
         while True:
-            await self._idle_changed.wait()
-            self._idle_changed = trio.Event()
-            await channel.send(IdleLimit(self._idle_s or 0))
+            await self._limits_changed.wait()
+            self._limits_changed = trio.Event()
+            idle_s, expires = self._limits
+            await channel.send(IdleLimit(idle_s or 0))
+            await channel.send(DeviceExpiry(expires or Millis(0)))
+
+    def give_way(self, successor: "DeviceSession") -> None:
+        """End in favour of the device's next visit. That gets the application if this one could have gone on."""
+        self.apply_change(successor.device)
+        if self.application and not self.ending and self.device.desktop.layout == successor.device.desktop.layout:
+            successor.application, self.is_handed_over = self.application, True
+        self.end("this device has signed in again")
 
     @contextmanager
     def attended(self) -> Iterator[None]:
@@ -188,6 +210,10 @@ class Visits:
         """Return whether a session of a device is still open, so that its desktop must not vanish under it."""
         return any(visit.device.id == device for visit in self._unsealed)
 
+    def has_application(self, device: str) -> bool:
+        """Return whether a visit of a device has a desktop with one application."""
+        return any(visit.device.id == device and visit.application for visit in self._unsealed)
+
     def close(self, reason: str) -> None:
         """End all visits, and refuse further ones."""
         self._closing = reason
@@ -207,10 +233,11 @@ class Visits:
         """Start a visit in place of the device's earlier one. The guest connects while it starts."""
         if self._closing:
             raise CheckFailedError(self._closing)
+        visit = DeviceSession(device, address, self.on_drop)
         if earlier := self._latest.get(device.id):
-            earlier.end("this device has signed in again")
+            earlier.give_way(visit)
             self._replaced.append(earlier)
-        visit = self._latest[device.id] = DeviceSession(device, address, self.on_drop)
+        self._latest[device.id] = visit
         self._unsealed.add(visit)
         self._nursery.start_soon(self._run, visit)
         return visit
@@ -230,9 +257,16 @@ class Visits:
             visit.end(str(error) if isinstance(error, _NoDesktopError) else explain(visit.device, error))
             if is_reported:
                 await self._reports.failed(visit.device, str(error))
-        visit.end("the session has ended at the machine: sign in again")
+        finally:
+            visit.end("the session has ended at the machine: sign in again")
+            await self._leave_application(visit)
         self._unsealed.remove(visit)
         self.on_sealed()
+
+    async def _leave_application(self, visit: DeviceSession) -> None:
+        desktop, visit.application = visit.application, None
+        if desktop and not any(other.application is desktop for other in self._unsealed):
+            await desktop.stack.aclose()
 
     def _start_rescue(self, visit: DeviceSession) -> None:
         """End the visits that would otherwise record into the released space."""
@@ -282,13 +316,11 @@ class Visits:
             visit.port, fd = listening.getsockname()[1], listening.fileno()
             command = python_command("node.access.visiting.visit_process", self._home.path, CHANNEL_FD)
             # The process loads its code while the desktop starts.
-            async with (
-                AsyncExitStack() as stack,
-                connected_child(command, pass_fds=(fd, keys), ending=signal.SIGTERM) as (_, channel),
-            ):
+            async with connected_child(command, pass_fds=(fd, keys), ending=signal.SIGTERM) as (_, channel):
                 listening.close()
+                is_taken_over = visit.application is not None
                 with trio.move_on_after(START_S) as starting:
-                    virtual = None if login else await self._virtual_desktop(visit.device, stack)
+                    virtual = None if login else await self._virtual_desktop(visit)
                     if visit.ending:
                         return
                     order = VisitOrder(
@@ -303,6 +335,7 @@ class Visits:
                         locker=locker,
                         since=virtual.since if virtual else None,
                         application=virtual.application if virtual else "",
+                        taken_over=is_taken_over,
                         variables=virtual.variables if virtual else login or {},
                     )
                     await channel.send(order)
@@ -312,27 +345,32 @@ class Visits:
                     raise _NoDesktopError(_NO_START)
                 await self._follow(visit, channel, is_virtual=login is None)
 
-    async def _virtual_desktop(self, device: AccessDevice, stack: AsyncExitStack) -> DesktopDescription:
-        """Open a device's desktop. One with a single application ends when `stack` closes."""
+    async def _virtual_desktop(self, visit: DeviceSession) -> DesktopDescription:
+        device, stack = visit.device, AsyncExitStack()
         try:
-            if device.desktop.application:
+            if not device.desktop.application:
+                return await self._desktops.open(device)
+            if visit.application:
+                await check_login(device.desktop)
+            else:
                 await self._desktops.close(device.id)  # a whole desktop from before the device was changed
-                return await stack.enter_async_context(self._desktops.temporary(device.id, device.desktop))
-            return await self._desktops.open(device)
+                description = await stack.enter_async_context(self._desktops.temporary(device.id, device.desktop))
+                visit.application = _ApplicationDesktop(description, stack)
         except CommandError as error:
             raise _NoDesktopError(str(error)) from error
+        return visit.application.description
 
     async def _follow(self, visit: DeviceSession, channel: ChildChannel, *, is_virtual: bool) -> None:
         """Let the guest in, and wait until the session is sealed."""
 
         async def stop_when_ended() -> None:
             await visit.has_ended.wait()
-            await channel.send(StopVisit(visit.ending))
+            await channel.send(StopVisit(visit.ending, visit.is_handed_over))
             nursery.cancel_scope.deadline = trio.current_time() + SEALING_S
 
         async with bare_nursery() as nursery:
             nursery.start_soon(stop_when_ended)
-            nursery.start_soon(visit.send_idle_limits, channel)
+            nursery.start_soon(visit.send_limits, channel)
             visit.has_started.set()
             await self._reports.started(visit.device, visit.session, is_virtual=is_virtual, rescue=visit.rescue)
             kinds = VisitEnded, GuestAdmitted, GuestWaiting, VisitSession

@@ -86,6 +86,8 @@ class Entrance:
     desktop: SharedDesktop
     _: KW_ONLY
     files: SharedFiles | None = None
+    transfers_on_desktop: str = ""
+    """The path that the viewer shows for those files, if any."""
     identity: KeyPair | None = None
     """The owner's key, which signs what guests are sent."""
     admit_rdp: Callable[..., Guest] | None = None
@@ -95,6 +97,8 @@ class Entrance:
     mark_link_guest: Callable[[NodeId], None] = lambda _node: None
     """Records for the manifest that a browser made a guest's key. Blocks, and raises OSError."""
     on_refused: Callable[[], None] = lambda: None
+    has_application: bool = False
+    """Whether the desktop has only one application, which ends when its guests have left."""
     addresses: TemporaryAddresses | None = None
     """Set if guests may use several circuits."""
     bundles: dict[bytes, OwnerBundle] = field(default_factory=dict)
@@ -195,7 +199,7 @@ def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
     desktop = entrance.desktop
     of = desktop.opening
     features = {"delivery": guest.deliveries, "chat": True, "resize": desktop.resize, "folders": entrance.files}
-    features[FEATURE] = entrance.addresses is not None
+    features |= {FEATURE: entrance.addresses is not None, "application": entrance.has_application}
     return {
         "watches": guest.watches,
         "network": of.network.hex(),
@@ -204,6 +208,7 @@ def _welcome(entrance: Entrance, guest: Guest) -> dict[str, object]:
         "owner": of.identity.hex(),
         "session": of.session.hex(),
         "guest": guest.node.hex(),
+        **({"transfers": entrance.transfers_on_desktop} if entrance.transfers_on_desktop else {}),
         "features": [*(name for name, is_offered in features.items() if is_offered), "point", "resume", "sequence"],
     }
 

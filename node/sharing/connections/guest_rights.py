@@ -107,10 +107,10 @@ class Grants:
             return PAUSED
         return self.withheld.get(channel) or (self.input_refusal(despite_gap=despite_gap) if channel in INPUT else "")
 
-    def policy_refusal(self, node: NodeId) -> str:
-        """Return why the policy does not admit a key now; empty if it does."""
+    def policy_refusal(self, node: NodeId, at: Millis | None = None) -> str:
+        """Return why the policy does not admit a key now, or at a later time; empty if it does."""
         guest, now = self.guest_list.get(node), self._now()
-        return guest_refusal(self.policy, node, now if guest is None or guest.came is None else guest.came, now)
+        return guest_refusal(self.policy, node, now if guest is None or guest.came is None else guest.came, at or now)
 
     def _interruption(self, *, despite_gap: bool) -> str:
         if self.is_paused:

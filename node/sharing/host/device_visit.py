@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from math import inf
+from pathlib import Path
 
 import trio
 
@@ -27,6 +29,10 @@ class DeviceVisit:
     gateway_port: int
     """The loopback port of that process, to which temporary addresses lead."""
     application: SoleApplication | None = None
+    transfers: Path | None = None
+    """The device's directory for uploads and downloads."""
+    transfers_on_desktop: str = ""
+    """Where the desktop's programs find that directory."""
     upload_room: Callable[[], int] | None = None
     """Returns the bytes that the device may still store, if it has a limit. Blocks."""
     is_rescue: bool = False
@@ -34,3 +40,5 @@ class DeviceVisit:
     """The other user who runs the desktop's programs, if any."""
     no_space_ending: str = "the machine has no space left for recordings"
     """What the device is told if the recording runs out of space."""
+    closes_at: Callable[[], float] = lambda: inf
+    """Returns the time at which a virtual desktop's programs will be closed, in Unix ms."""

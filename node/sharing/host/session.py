@@ -4,6 +4,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 from pathlib import Path
 
 import trio
@@ -26,6 +27,7 @@ from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guest_rights import GuestChannel
 from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.calls import ADDRESSES, InvitationText
+from node.sharing.host.closing import warn_before_closing
 from node.sharing.host.desktop import SharedDesktop
 from node.sharing.host.device_visit import DeviceVisit
 from node.sharing.host.host_commands import HostCommandHandler
@@ -109,11 +111,13 @@ class SharingHost:
         self._entrance = Entrance(
             desktop,
             files=self._files,
+            transfers_on_desktop=self._transfers_on_desktop(),
             identity=context.identity,
             admit_rdp=partial(rdp.admit, partial(handle_message, desktop), desktop.audit, may_see_rdp) if rdp else None,
             keep_participants=partial(save_participants, folder),
             mark_link_guest=self._mark_link_guest,
             on_refused=on_refused,
+            has_application=context.display.application is not None,
             addresses=TemporaryAddresses(self._onions.host, self._onions.close_circuits) if self._onions else None,
         )
         is_link = context.request.link
@@ -169,13 +173,20 @@ class SharingHost:
 
     def _create_files(self) -> SharedFiles:
         named, device = self._context.request.files, self._context.device
-        default = self._context.display.transfers or downloads() / f"lucid-{self._opening.session.hex()[:12]}"
+        lasting = device.transfers if device else self._context.display.transfers
+        default = lasting or downloads() / f"lucid-{self._opening.session.hex()[:12]}"
         return SharedFiles(
             Path(named or default).absolute(),
             self._desktop,
             offers_folders=not named,  # an owner who names a directory does not expect its subdirectories to be shared
             room=device.upload_room if device else None,
         )
+
+    def _transfers_on_desktop(self) -> str:
+        """Return where guests find their files. Only a device is told of a directory outside a sandbox."""
+        if device := self._context.device:
+            return device.transfers_on_desktop
+        return "~/Transfers" if self._context.display.transfers else ""
 
     async def run(self) -> None:
         """Accept guests' connections and the owner's commands until cancelled."""
@@ -220,6 +231,8 @@ class SharingHost:
         context, desktop, folder = self._context, self._desktop, self._folder
         if application := context.display.application:
             nursery.start_soon(supervise, application, desktop, context.observer.on_application_failed)
+        if context.device.is_virtual if context.device else context.request.is_virtual:
+            nursery.start_soon(partial(warn_before_closing, desktop, self._closes_at, is_application=bool(application)))
         if self._consent:
             nursery.start_soon(self._consent.follow)
         await nursery.start(accept_guests, partial(serve_guest, self._entrance), folder / GUESTS)
@@ -239,6 +252,10 @@ class SharingHost:
         nursery.start_soon(desktop.enforce_time_limits)
         nursery.start_soon(self._commands.confirmations.expire, context.observer.say)
         nursery.start_soon(self._close_when_stopped)
+
+    def _closes_at(self) -> float:
+        device, duration = self._context.device, self._context.request.duration
+        return device.closes_at() if device else self._opening.started + 1000 * (duration or inf)
 
     def _create_offer(self) -> LinkOffer | None:
         context, links = self._context, self._links

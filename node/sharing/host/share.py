@@ -27,7 +27,7 @@ from node.text.request_fields import check_type
 from node.transport.command_tor import open_command_tor
 from node.virtual_desktops.application.command import application_name, application_session
 from node.virtual_desktops.application.layout import set_layout
-from node.virtual_desktops.application.runs import run_silently
+from node.virtual_desktops.application.runs import run_here
 from node.virtual_desktops.application.supervision import SoleApplication
 from node.virtual_desktops.desktop import fresh_desktop, prepare_session
 from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display, running_resizer
@@ -155,9 +155,7 @@ async def _open_display(
         run, trace = await prepare_session(
             session, name, home.path, observer.warn, trace=trace, sandboxed=sandboxed, folders=folders
         )
-        application = SoleApplication(
-            application_name(request.app), name, partial(run_silently, run), request.layout or ""
-        )
+        application = SoleApplication(application_name(request.app), name, partial(run_here, run), request.layout or "")
     else:
         desktop = fresh_desktop(
             name, home.path, observer.warn, maximised=resizer is not None, trace=trace, sandboxed=sandboxed

@@ -20,25 +20,25 @@ _SEPARATOR: Final = re.compile(r"[|&;()`\n]")
 _OPENBOX: Final = """\
 <openbox_config xmlns="http://openbox.org/3.4/rc">
   <desktops><number>1</number></desktops>
-  <theme><animateIconify>no</animateIconify></theme>
+  <theme><name>Clearlooks</name><titleLayout>LC</titleLayout><animateIconify>no</animateIconify></theme>
   <keyboard/>
   <mouse>
-    <context name="Client">
+    <context name="Client Titlebar">
       <mousebind button="Left" action="Press"><action name="Focus"/><action name="Raise"/></mousebind>
     </context>
-    <context name="Root">
-      <mousebind button="Left" action="Press">
-        <action name="ForEach"><iconified>yes</iconified><then><action name="Focus"/></then></action>
-      </mousebind>
+    <context name="Titlebar"><mousebind button="Left" action="Drag"><action name="Move"/></mousebind></context>
+    <context name="Bottom BLCorner BRCorner">
+      <mousebind button="Left" action="Drag"><action name="Resize"/></mousebind>
     </context>
+    <context name="Close"><mousebind button="Left" action="Click"><action name="Close"/></mousebind></context>
   </mouse>
   <applications>
-    <application class="*"><decor>no</decor><focus>yes</focus></application>
-    <application type="normal"><maximized>yes</maximized></application>
+    <application class="*"><focus>yes</focus></application>
+    <application type="normal"><decor>no</decor><maximized>yes</maximized></application>
   </applications>
 </openbox_config>"""
 """Without a window manager, dialogs would get no focus, and the window would not follow the display's size.
-A click on the background brings back a window that has minimised itself.
+Only dialogs have a title bar. It binds no key and no menu, so that nothing leads out of the application.
 """
 _SESSION: Final = """
 trap 'ready=yes' USR1

@@ -14,6 +14,7 @@ from Xlib import XK, X
 from node.virtual_desktops.canvas import Box, Canvas, Label, Shape, paint
 from node.virtual_desktops.workspace.root_window import BACKGROUND
 from pipeline.sources.x11.display import open_display
+from pipeline.sources.x11.properties import numbers
 from pipeline.sources.x11.viewport import XErrorTranslator
 
 POLL_S: Final = 0.1
@@ -69,8 +70,7 @@ def _show(display: str, text: str, button: str, is_done: Callable[[Any], bool]) 
 
 
 def _has_window(connection: Any) -> bool:
-    windows = connection.screen().root.get_full_property(connection.get_atom(_WINDOWS), X.AnyPropertyType)
-    return bool(windows and windows.value)
+    return bool(numbers(connection, connection.screen().root, _WINDOWS))
 
 
 def _is_asked(connection: Any) -> bool:

@@ -5,14 +5,15 @@ Each start of an RDP, VNC or SSH client is a logon attempt, and repeated failure
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 import trio
 
 from node.runtime.nursery import bare_nursery
 from node.virtual_desktops.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
-from node.virtual_desktops.application.runs import OVERFULL
+from node.virtual_desktops.application.runs import OVERFULL, OnRunning
+from node.virtual_desktops.application.window_list import show_window_list
 from pipeline.sources.x11.display import NoDisplayError
 
 RETURN_S: Final = 120.0
@@ -25,10 +26,12 @@ class SoleApplication:
 
     name: str
     display: str
-    run: Callable[[], Awaitable[int]]
+    run: Callable[[OnRunning], Awaitable[int]]
     """Runs it until it ends or is cancelled, and returns its exit status."""
     layout: str = ""
     """The desktop's keyboard layout, if that is fixed."""
+    handover: trio.Event = field(default_factory=trio.Event)
+    """Set if it keeps running for the device's next visit."""
 
 
 class AttendedDesktop(Protocol):
@@ -50,23 +53,34 @@ async def supervise(application: SoleApplication, desktop: AttendedDesktop, on_f
         await trio.sleep(POLL_S)
     with suppress(NoDisplayError):  # the recorder reports the loss of the display
         while True:
-            desktop.audit("application", name=application.name)
             status = await _run_once(application, desktop)
+            if status is None and application.handover.is_set():
+                return
             desktop.audit("application_end", name=application.name, status=status)
             outcome = f"{application.name} {_describe(status)}."
             if status:
                 on_failure(outcome)
-            await offer_restart(application.display, outcome)
             await trio.to_thread.run_sync(forget_windows, application.display)
+            await offer_restart(application.display, outcome)
 
 
 async def _run_once(application: SoleApplication, desktop: AttendedDesktop) -> int | None:
     """Return the exit status, or None if the application was stopped because its guests had gone."""
+
+    def on_running(was_kept: bool) -> None:
+        desktop.audit("application_kept" if was_kept else "application", name=application.name)
+
+    async def note_handover() -> None:
+        await application.handover.wait()
+        on_running(True)  # at once, because the audit trail is about to close
+
     status = None
     async with bare_nursery() as nursery:
         nursery.start_soon(show_until_window, application.display, f"Starting {application.name}…")
+        nursery.start_soon(show_window_list, application.display)
+        nursery.start_soon(note_handover)
         nursery.start_soon(_cancel_when_alone, desktop, nursery.cancel_scope)
-        status = await application.run()
+        status = await application.run(on_running)
         nursery.cancel_scope.cancel()
     return status
 

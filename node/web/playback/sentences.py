@@ -43,6 +43,7 @@ class Sentences:
             "program": self._program,
             "application": self._program,
             "application_end": self._program_ended,
+            "application_kept": self._program_kept,
             "file": self._file,
             "dropped": self._dropped,
             "start": lambda _event: self._("Recording started"),
@@ -146,6 +147,9 @@ class Sentences:
         if status:
             return self._("The program {name} failed with exit status {status}", name=name, status=printable(status))
         return self._("The program {name} ended", name=name)
+
+    def _program_kept(self, event: Event) -> str:
+        return self._("The program {name} kept running from one visit to the next", name=printable(event["name"]))
 
     def _file(self, event: Event) -> str:
         program, path = printable(event["name"] or "") or self._("An unknown application"), printable(event["path"])

@@ -34,7 +34,7 @@ _KINDS: Final[dict[Topic, tuple[str, ...]]] = {
     ),
     "rights": ("ask", "allow", "deny"),
     "transfers": ("upload", "download", "refused", "paste", "copy"),
-    "applications": ("focus", "clipboard", "program", "file", "application", "application_end"),
+    "applications": ("focus", "clipboard", "program", "file", "application", "application_end", "application_kept"),
     "input": (INPUT, "input_lost"),
     "gaps": ("gap", "pause", "resume", "dropped", "breach", "clock", "rate", UNREADABLE),
     "receipts": ("seen", "received"),

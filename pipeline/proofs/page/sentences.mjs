@@ -57,6 +57,8 @@ const BY_KIND = {
   program: programStarted,
   application: programStarted,
   application_end: programEnded,
+  application_kept: ({ name }) =>
+    say(`The program ${name} kept running from one visit to the next`, `Das Programm ${name} lief von einem Besuch zum nächsten weiter`),
   file: ({ name, path, write }) =>
     say(`${application(name)} opened ${path} for ${write ? "writing" : "reading"}`, `${application(name)} hat ${path} zum ${write ? "Schreiben" : "Lesen"} geöffnet`),
   dropped: ({ n }) =>

@@ -2,11 +2,9 @@
 
 import json
 from contextlib import asynccontextmanager
-from unittest import mock
 
 import trio
 
-from node.access.desktops.assignment import VirtualDesktops
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.injecting import CLICK
 from tests.node.access.machine import running
@@ -37,6 +35,9 @@ class ApplicationGuest:
     async def sees(self, title):
         await awaited(f"window {title}", lambda: self.run("xdotool", "search", "--onlyvisible", "--name", title))
 
+    async def sees_window_list(self):
+        await awaited("window list", lambda: self.run("xdotool", "search", "--onlyvisible", "--class", "Tint2"))
+
     async def has_focus_on(self, title):
         async def is_active():
             return title in await self.run("xdotool", "getwindowfocus", "getwindowname")
@@ -48,29 +49,35 @@ class ApplicationGuest:
 
 
 @asynccontextmanager
+async def entered(machine, added):
+    """Sign in, and yield the guest. Leaving the block only drops the connection, as a closed tab does."""
+    link = await machine.sign_in(added)
+    (visit,) = (visit for visit in machine.listener.visits.running if visit.device.id == added.device.id)
+    async with _watching(machine, link, visit) as visitor:
+        yield visitor
+
+
+@asynccontextmanager
 async def visiting(home, added, before_entering=lambda: None):
     """Visit a device's application, and wait for the sealed session afterwards."""
-    variables, temporary = {}, VirtualDesktops.temporary
+    async with running(home) as machine:
+        link = await machine.sign_in(added)
+        (visit,) = machine.listener.visits.running
+        await visit.has_started.wait()
+        before_entering()
+        async with _watching(machine, link, visit) as visitor:
+            yield visitor
+        visit.end("the test is over")
+        await machine.sealed()
+        assert not machine.listener.desktops.displays
 
-    @asynccontextmanager
-    async def observed(*args, **fields):
-        async with temporary(*args, **fields) as desktop:
-            variables.update(desktop.variables)
-            yield desktop
 
-    with mock.patch.object(VirtualDesktops, "temporary", observed):
-        async with running(home) as machine:
-            link = await machine.sign_in(added)
-            (visit,) = machine.listener.visits.running
-            await visit.has_started.wait()
-            before_entering()
-            async with machine.connected(link) as guest, trio.open_nursery() as nursery:
-                nursery.start_soon(watch, guest)
-                yield ApplicationGuest(guest, variables)
-                nursery.cancel_scope.cancel()
-            visit.end("the test is over")
-            await machine.sealed()
-            assert not machine.listener.desktops.displays
+@asynccontextmanager
+async def _watching(machine, link, visit):
+    async with machine.connected(link) as guest, trio.open_nursery() as nursery:
+        nursery.start_soon(watch, guest)
+        yield ApplicationGuest(guest, visit.application.description.variables)
+        nursery.cancel_scope.cancel()
 
 
 async def watch(guest):

@@ -51,7 +51,7 @@ def test_device_waits_for_admission_even_with_its_node_key(asks):
 
 async def test_activity_after_the_warning_restarts_the_idle_limit(autojump_clock):
     times = []
-    desktop = Mock(guests=[Mock()], active_at=0, end=AsyncMock(), say=lambda _: times.append(trio.current_time()))
+    desktop = Mock(guests=[Mock()], active_at=0, end=AsyncMock(), say=lambda _, **__: times.append(trio.current_time()))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(end_when_idle, desktop, 600)
         await trio.sleep(570)

@@ -24,14 +24,18 @@ LIMIT_S = 30
 class FakeDesktop:
     """A fake desktop that records the input sent by the viewer."""
 
-    def __init__(self) -> None:
+    def __init__(self, welcome: dict[str, Any]) -> None:
         self.actions = list[Any]()
+        self.welcome = welcome
+        self.is_reachable = True
 
     def ask(self, _call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
+        if not self.is_reachable:
+            return {}
         rights = {"allowed": ["keyboard", "mouse"], "guests": 1, "since": 0, "ms": 7}
         messages = (
-            (SharingMessageKind.WELCOME, {"watches": False, "network": ""}),
+            (SharingMessageKind.WELCOME, {"watches": False, "network": ""} | self.welcome),
             (SharingMessageKind.RIGHTS, rights),
             (SharingMessageKind.MONITORS, MONITORS),
         )
@@ -39,6 +43,7 @@ class FakeDesktop:
             page.sendall(
                 b"".join(SharingMessage(kind, json.dumps(content).encode()).pack() for kind, content in messages)
             )
+            self.page = page
             while head := page.recv(5, socket.MSG_WAITALL):
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
                 if head[0] == SharingMessageKind.INPUT:
@@ -55,8 +60,8 @@ class FakeDesktop:
 
 
 @asynccontextmanager
-async def open_viewer(kind: str) -> AsyncIterator[tuple[FakeDesktop, Browser]]:
-    desk = FakeDesktop()
+async def open_viewer(kind: str, **welcome: Any) -> AsyncIterator[tuple[FakeDesktop, Browser]]:
+    desk = FakeDesktop(welcome)
     one = Visit(desk.ask, Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(9)), print, print)
     async with browser(kind) as page, trio.open_nursery() as nursery:
         await nursery.start(one.run)
@@ -115,3 +120,20 @@ async def test_pointer_coordinates_are_correct_in_single_monitor_view(kind: str)
             while not desk.actions:
                 await trio.sleep(0.02)
         assert desk.actions[1:] == [["w", 2, 0]]
+
+
+async def test_guest_is_warned_before_the_only_application_closes() -> None:
+    async with open_viewer("chromium", features=["application"]) as (desk, page):
+        await page.says("Save before you leave")
+        await page.run("dispatchEvent(new Event('beforeunload', {cancelable: true}))")
+        await page.says("Save before you close this tab")
+        await page.press("#disconnect")
+        await page.says("Have you saved your work?")
+        await page.press("#stay")
+        desk.is_reachable = False
+        desk.page.shutdown(socket.SHUT_RDWR)
+        await page.says("The connection is lost. The application is closed after two minutes")
+        await page.press("#disconnect")
+        await page.press("#leave")
+        await page.says("You have disconnected")
+        assert "unsaved work" not in await page.text()

@@ -39,6 +39,7 @@ SENTENCES = [
     ("application", {"name": "ssh"}, "The program ssh was started"),
     ("application_end", {"name": "ssh", "status": None}, "The program ssh ended"),
     ("application_end", {"name": "ssh", "status": 7}, "The program ssh failed with exit status 7"),
+    ("application_kept", {"name": "ssh"}, "The program ssh kept running from one visit to the next"),
     ("point", {"node": ANN}, "Ann pointed at the screen"),
     ("allow", {"node": ANN, "right": "mouse"}, "Ann was allowed to use the mouse"),
     ("allow", {"node": ANN, "right": "upload", "once": True}, "Ann was allowed to upload files once"),

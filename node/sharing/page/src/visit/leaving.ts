@@ -1,11 +1,17 @@
-// Disconnecting, returning, and the warning before the tab closes.
-import { onClick, setEnabled } from "../dom.ts"
+// Disconnecting, returning, and the warnings before the tab closes or the desktop's only application does.
+import { create, onClick, setEnabled } from "../dom.ts"
+import { dismissNote, isNoteShown, notify } from "../notices.ts"
 import { closeConnection, connect, currentRoute, endVisit } from "./connection.ts"
 import { awaitLastStatement, visitFile } from "./evidence.ts"
-import { on, visit } from "./state.ts"
+import { offers, on, visit } from "./state.ts"
 
 /** A statement is due every 5 seconds. */
 const LAST_STATEMENT_MS = 6000
+const LOSS = "and unsaved work is then lost."
+const ON_ARRIVAL = `Save before you leave: this application is closed after your visit, ${LOSS}`
+const WHILE_AWAY = `The application is closed after two minutes without a connection, ${LOSS}`
+const ON_LOSS = `The connection is lost. ${WHILE_AWAY}`
+const ON_CLOSING = `Save before you close this tab. ${WHILE_AWAY}`
 
 let connections = 0
 
@@ -17,6 +23,48 @@ async function disconnect(): Promise<void> {
   currentRoute().signOut?.()
 }
 
+/** Whether this guest works in an application that does not wait for their return. */
+const risksWork = (): boolean => offers("application") && !visit.isObserver && !visit.isOver
+
+/** Return the function that asks before disconnecting. */
+function createQuestion(): () => void {
+  const title = "Have you saved your work?"
+  const text = create("p")
+  const stay = create("button", { id: "stay", className: "primary" }, "Stay")
+  const leave = create("button", { id: "leave", onclick: disconnect }, "Disconnect")
+  const buttons = create("div", { className: "row end" }, stay, leave)
+  const dialog = create("dialog", { ariaLabel: title }, create("h2", {}, title), text, buttons)
+  document.body.append(dialog)
+  stay.addEventListener("click", () => dialog.close())
+  on("ended", () => dialog.close())
+  return () => {
+    text.textContent = currentRoute().signOut ? `Disconnecting closes the application, ${LOSS}` : WHILE_AWAY
+    dialog.showModal()
+  }
+}
+
+function setUpWarnings(): void {
+  let wasAdmitted = false
+  let isConnected = false
+  const withdraw = (): void => {
+    if ([ON_ARRIVAL, ON_LOSS, ON_CLOSING].some(isNoteShown)) dismissNote()
+  }
+  on("admitted", () => {
+    withdraw()
+    if (risksWork() && !wasAdmitted) notify(ON_ARRIVAL)
+    wasAdmitted = isConnected = true
+  })
+  on("closed", () => {
+    if (risksWork() && isConnected) notify(ON_LOSS, true)
+    isConnected = false
+  })
+  on("ended", withdraw)
+  // The browser asks in its own words, so the reason has to be on the page.
+  addEventListener("beforeunload", () => {
+    if (risksWork()) notify(ON_CLOSING)
+  })
+}
+
 export function setUpLeaving(): void {
   let wasWelcomed = false
   on("opened", () => connections++)
@@ -24,7 +72,9 @@ export function setUpLeaving(): void {
     wasWelcomed ||= visit.isAdmitted || visit.isWaiting
     setEnabled("disconnect", wasWelcomed && !visit.isOver)
   })
-  onClick("disconnect", disconnect)
+  setUpWarnings()
+  const ask = createQuestion()
+  onClick("disconnect", () => (risksWork() ? ask() : disconnect()))
   onClick("here", () => (currentRoute().signOut ? location.reload() : connect()))
   addEventListener("beforeunload", (event) => {
     if ((wasWelcomed && !visit.isOver) || (visitFile.hasUnsaved && visitFile.hasVideo)) event.preventDefault()

@@ -3,7 +3,16 @@
 import type { Right } from "./right-names.ts"
 
 export type { Right }
-export type Feature = "delivery" | "chat" | "resize" | "folders" | "point" | "resume" | "circuits" | "sequence"
+export type Feature =
+  | "delivery"
+  | "chat"
+  | "resize"
+  | "folders"
+  | "point"
+  | "resume"
+  | "circuits"
+  | "sequence"
+  | "application"
 
 export const Kind = {
   again: "G",
@@ -53,6 +62,8 @@ export interface Welcome {
   session?: string
   guest?: string
   features?: Feature[]
+  /** The desktop's directory for uploads and downloads. */
+  transfers?: string
   waiting?: boolean
 }
 
