@@ -16,6 +16,10 @@ declare module "tinyh264/es/TinyH264.js" {
   export default function load(): Promise<TinyH264>
 }
 
+interface FullscreenOptions {
+  keyboardLock?: "browser" | "none"
+}
+
 interface Navigator {
   readonly keyboard?: { lock?(): Promise<void> }
 }

@@ -1,4 +1,4 @@
-// The three places for messages: the status line, a note over the picture, and a card in place of the picture.
+// The three places for messages: the status line, a note in its place, and a card in place of the picture.
 import { byId, onClick, setText, setVisible } from "./dom.ts"
 
 const NOTE_MS = 20_000
@@ -7,8 +7,9 @@ let noteTimer = 0
 let hintTimer = 0
 let status = ""
 
-function showInStatusLine(message: string): void {
+function showInStatusLine(message: string, isHint = false): void {
   clearTimeout(hintTimer)
+  byId("messages").classList.toggle("hinting", isHint)
   setText("state", message)
   byId("state").title = message
 }
@@ -19,14 +20,15 @@ export function setStatus(message: string): void {
   showInStatusLine(message)
 }
 
-/** Show the outcome of an action in place of the status, for a few seconds. */
+/** Show the outcome of an action in place of the status or a note, for a few seconds. */
 export function showHint(message: string): void {
-  showInStatusLine(message)
+  showInStatusLine(message, true)
   hintTimer = setTimeout(() => showInStatusLine(status), HINT_MS)
 }
 
 /** Show a note. One that stays must be dismissed by the guest. */
 export function notify(message: string, stays = false): void {
+  byId("messages").classList.remove("hinting")
   setText("note-text", message)
   setVisible("note", true)
   clearTimeout(noteTimer)

@@ -4,16 +4,16 @@ import { notify } from "../notices.ts"
 import { offers, on, visit } from "../visit/state.ts"
 import { type Entry, uploadFiles, uploadFolder } from "./uploads.ts"
 
-async function listFolder(folder: FileSystemDirectoryEntry, above: string[]): Promise<Entry[]> {
+/** Add a folder's files to `entries`, and return the number of its empty folders. */
+async function listFolder(folder: FileSystemDirectoryEntry, above: string[], entries: Entry[]): Promise<number> {
   const directory = [...above, folder.name]
   const reader = folder.createReader()
-  const entries: Entry[] = []
-  for (;;) {
+  for (let empty = 0, isFirst = true; ; isFirst = false) {
     const children = await new Promise<FileSystemEntry[]>((resolve, reject) => reader.readEntries(resolve, reject))
-    if (!children.length) return entries // each call returns only some of them
+    if (!children.length) return isFirst ? 1 : empty // each call returns only some of them
     for (const child of children) {
       if (child.isDirectory) {
-        for (const entry of await listFolder(child as FileSystemDirectoryEntry, directory)) entries.push(entry)
+        empty += await listFolder(child as FileSystemDirectoryEntry, directory, entries)
       } else {
         const file = await new Promise<File>((resolve, reject) => (child as FileSystemFileEntry).file(resolve, reject))
         entries.push({ file, directory })
@@ -25,9 +25,10 @@ async function listFolder(folder: FileSystemDirectoryEntry, above: string[]): Pr
 async function dropFolder(folder: FileSystemDirectoryEntry): Promise<void> {
   try {
     if (!offers("folders")) throw new Error("this desktop accepts only files, so pack it into an archive")
-    const entries = await listFolder(folder, [])
+    const entries: Entry[] = []
+    const emptyFolders = await listFolder(folder, [], entries)
     if (!entries.length) throw new Error("it contains no files")
-    uploadFolder(folder.name, entries)
+    uploadFolder(folder.name, entries, emptyFolders)
   } catch (error) {
     notify(`The folder ${folder.name} was not uploaded: ${messageOf(error)}.`)
   }
@@ -60,7 +61,7 @@ export function setUpChoosing(): void {
   onChosen("choose-folder", (files) => {
     const entries = files.map((file) => ({ file, directory: file.webkitRelativePath.split("/").slice(0, -1) }))
     const name = entries[0]?.directory[0]
-    if (name) uploadFolder(name, entries)
+    if (name) uploadFolder(name, entries, null)
     else notify("The folder was not uploaded: it contains no files.")
   })
   on("changed", () => setVisible("choose-folder-button", offers("folders")))

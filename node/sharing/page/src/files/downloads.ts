@@ -1,6 +1,6 @@
 // Lists the files and folders that the guest may download, and shows the progress of downloads.
 import { formatSize } from "../bytes.ts"
-import { byId, create, setVisible } from "../dom.ts"
+import { byId, create, setText, setVisible } from "../dom.ts"
 import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
@@ -13,6 +13,9 @@ interface ListedFile {
   name: string
   size: number
   folder?: boolean
+  /** How many of a folder's entries its archive lacks or renames. Release 0.5.0 does not count them. */
+  omitted?: number
+  renamed?: number
   /** The number of older files that are not listed. */
   more?: number
 }
@@ -23,13 +26,20 @@ const IN_PAGE_BYTES_MAX = 500_000_000
 const SILENCE_MS = 30_000
 const NO_NEWS = "progress is no longer reported: see your browser's list of downloads"
 
-const inBrowser = new Map<string, { row: TransferRow; silence: number }>()
+const inBrowser = new Map<string, { row: TransferRow; result: string; silence: number }>()
 const inPage = new Map<string, PageDownload>()
 /** The files whose last download the page made itself. */
 const wasInPage = new Set<string>()
 /** The page downloads one file at a time, which leaves the desktop room for an upload. */
 let queue = Promise.resolve()
 let listed: ListedFile[] = []
+
+function changesOf(name: string): string {
+  const { folder, omitted, renamed } = listed.find((file) => file.name === name) ?? {}
+  if (folder && omitted === undefined) return "; any dotfiles and links are left out"
+  const lacking = omitted ? `; left out: ${omitted} (dotfiles, links, empty folders or forbidden files)` : ""
+  return lacking + (renamed ? `; names changed: ${renamed}` : "")
+}
 
 function rowsOf({ name, size, folder, more }: ListedFile): HTMLElement[] {
   const link = create("a", { href: currentRoute().filesUrl + encodeURIComponent(name), download: name }, name)
@@ -46,7 +56,7 @@ function rowsOf({ name, size, folder, more }: ListedFile): HTMLElement[] {
     "li",
     {},
     link,
-    create("span", { className: "muted" }, (folder ? "folder, " : "") + formatSize(size)),
+    create("span", { className: "muted" }, (folder ? "folder, " : "") + formatSize(size) + changesOf(name)),
   )
   const rest = `${more} older files are not listed: ask the owner to move some out of the shared directory`
   return more ? [row, create("li", {}, rest)] : [row]
@@ -58,7 +68,7 @@ function showList(): void {
 
 function downloadInPage(name: string): void {
   if (inPage.get(name)?.isCancelled === false) return
-  const download = new PageDownload(name)
+  const download = new PageDownload(name, `downloaded${changesOf(name)}`)
   inPage.set(name, download)
   queue = queue.then(async () => {
     await download.run()
@@ -81,11 +91,13 @@ function onStatus(status: TransferStatus): void {
   if (error && (inBrowser.has(id) || !wasInPage.has(id))) showHint(`${id}: ${error}`)
   // An image for the clipboard is not listed, and a status can arrive after the page has finished a download itself.
   if (!inBrowser.has(id) && (wasInPage.has(id) || !listed.some((file) => file.name === id))) return
-  const { row, silence } = inBrowser.get(id) ?? { row: new TransferRow("downloads", id), silence: 0 }
-  clearTimeout(silence)
-  inBrowser.set(id, { row, silence: setTimeout(() => finishInBrowser(id, NO_NEWS, true), SILENCE_MS) })
+  const known = inBrowser.get(id)
+  const row = known?.row ?? new TransferRow("downloads", id)
+  const result = known?.result ?? `downloaded${changesOf(id)}`
+  clearTimeout(known?.silence)
+  inBrowser.set(id, { row, result, silence: setTimeout(() => finishInBrowser(id, NO_NEWS, true), SILENCE_MS) })
   if (lost) finishInBrowser(id, `${error}: retry it in your browser's list of downloads`, true)
-  else if (error || name) finishInBrowser(id, error ?? "downloaded", Boolean(error))
+  else if (error || name) finishInBrowser(id, error ?? result, Boolean(error))
   else row.showProgress(at ?? 0, size ?? 0)
 }
 
@@ -95,7 +107,11 @@ export function setUpDownloads(): void {
     showList()
   })
   onJson(Kind.transfer, onStatus)
-  on("welcome", showList) // a new connection can have another URL for files
+  on("welcome", ({ transfers = "" }) => {
+    setText("transfers-path", transfers)
+    setVisible("transfers", Boolean(transfers))
+    showList() // a new connection can have another URL for files
+  })
   on("changed", () => {
     setVisible("kept", may("download"))
     setVisible("no-download", !may("download"))

@@ -14,7 +14,11 @@ export class PageDownload {
   private version: string | null = null
   private refusal = ""
 
-  constructor(private readonly name: string) {
+  /** `result` is shown once the file is saved. */
+  constructor(
+    private readonly name: string,
+    private readonly result: string,
+  ) {
     this.row = new TransferRow("downloads", name, () => this.cancel())
     this.requests = new Resumption(name, () => this.row.showLost())
   }
@@ -23,7 +27,7 @@ export class PageDownload {
     try {
       await this.requests.run((signal) => this.request(signal))
       if (!this.isCancelled) saveFile(this.name, new Blob(this.blobs, { type: "application/octet-stream" }))
-      this.row.finish("downloaded")
+      this.row.finish(this.result)
     } catch (error) {
       this.row.finish(messageOf(error), true)
     }

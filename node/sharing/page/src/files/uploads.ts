@@ -33,6 +33,8 @@ interface Current {
   status?: TransferStatus
 }
 
+const EXAMPLES_MAX = 3
+
 /** A file or a folder, which has one row in the list. */
 class Upload {
   readonly right: Right
@@ -42,11 +44,14 @@ class Upload {
   private current: Current | null = null
   private isCancelled = false
   private done = { files: 0, bytes: 0 }
+  /** The files and directories that got another name on the desktop, by their path there. */
+  private readonly renamed = new Map<string, string>()
 
   constructor(
     name: string,
     private readonly entries: Entry[],
     private readonly options: UploadOptions,
+    private readonly emptyFolders: number | null = 0,
   ) {
     this.right = options.right ?? "upload"
     this.size = entries.reduce((sum, { file }) => sum + file.size, 0)
@@ -68,11 +73,27 @@ class Upload {
         this.row.finish(name ? `uploaded as ${name}` : String(error), !name)
         return
       }
-      if (!name) new TransferRow("sent", [...entry.directory, entry.file.name].join("/")).finish(String(error), true)
+      if (name) this.noteNames(entry, name)
+      else new TransferRow("sent", [...entry.directory, entry.file.name].join("/")).finish(String(error), true)
       if (!may(this.right) || visit.isOver) break
     }
     const count = this.done.files - failures
-    this.row.finish(`uploaded ${count} of ${this.entries.length} files`, count < this.entries.length)
+    this.row.finish(`uploaded ${count} of ${this.entries.length} files${this.changes()}`, count < this.entries.length)
+  }
+
+  private noteNames({ directory, file }: Entry, stored: string): void {
+    const names = stored.split("/")
+    for (const [depth, sent] of [...directory, file.name].entries())
+      if (sent.normalize() !== names[depth])
+        this.renamed.set(names.slice(0, depth + 1).join("/"), `${sent} is now ${names[depth]}`)
+  }
+
+  private changes(): string {
+    const examples = [...this.renamed.values()].slice(0, EXAMPLES_MAX).join(", ")
+    const names =
+      examples && `; names changed: ${this.renamed.size} (${examples}${this.renamed.size > EXAMPLES_MAX ? ", …" : ""})`
+    if (this.emptyFolders === null) return `${names}; any empty folders are left out`
+    return names + (this.emptyFolders ? `; empty folders left out: ${this.emptyFolders}` : "")
   }
 
   onStatus(status: TransferStatus): void {
@@ -89,7 +110,7 @@ class Upload {
     this.options.onFailed?.("you cancelled the upload")
     void this.current?.requests.cancel()
     waiting = waiting.filter((upload) => upload !== this)
-    this.row.finish(this.done.files ? `cancelled after ${this.done.files} files` : "cancelled")
+    this.row.finish(this.done.files ? `cancelled after ${this.done.files} files${this.changes()}` : "cancelled")
   }
 
   private async put(entry: Entry): Promise<Partial<TransferStatus>> {
@@ -172,9 +193,9 @@ export function uploadFiles(files: File[], options: UploadOptions = {}): void {
   enqueue(files.map((file) => new Upload(file.name, [{ file, directory: [] }], options)))
 }
 
-/** Queue the files of a folder. */
-export function uploadFolder(name: string, entries: Entry[]): void {
-  enqueue([new Upload(`${name}/`, entries, {})])
+/** Queue the files of a folder. The number of its empty folders is null if the browser does not report them. */
+export function uploadFolder(name: string, entries: Entry[], emptyFolders: number | null): void {
+  enqueue([new Upload(`${name}/`, entries, {}, emptyFolders)])
 }
 
 export function setUpUploads(): void {

@@ -1,4 +1,4 @@
-// The banner over the picture. It says why input waits or how much of it was lost, and offers to continue.
+// The two banners: one in the toolbar says why input waits, and one above the picture reports a loss.
 import { byId, onClick, setText, setVisible } from "../dom.ts"
 import { isStale, newest } from "../video/staleness.ts"
 import { on, visit } from "../visit/state.ts"
@@ -41,9 +41,11 @@ function show(): void {
   if (loss && loss !== shown?.loss) shown = { loss, since: performance.now() }
   if (!loss && performance.now() - continuedAt > LINGER_MS) shown = null
   const message = warning()
-  setVisible("banner", Boolean(message || shown))
+  setVisible("banner", Boolean(message))
   setVisible("loss", Boolean(shown))
-  setText("banner-text", message)
+  // The picture makes room only while input is stopped. It returns before the guest can aim the next click.
+  byId("loss").classList.toggle("overlay", !loss)
+  setText("banner", message)
   setText("loss-reason", shown ? `Your input was stopped. The cause at that time: ${shown.loss.reason}.` : "")
   setText("loss-amount", shown ? describeAmount(shown.loss) : "")
   for (const id of ["continue", "loss-advice"]) setVisible(id, Boolean(shown) && !visit.isOver)

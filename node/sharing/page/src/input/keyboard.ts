@@ -3,6 +3,7 @@
 import { finishPaste, startPaste } from "../clipboard/paste.ts"
 import { noteShortcut } from "../clipboard/source.ts"
 import { keyboardField } from "../dom.ts"
+import { notify } from "../notices.ts"
 import { act } from "./actions.ts"
 import { focusKeyboard, isForDesktop } from "./focus.ts"
 import { heldModifiers, IS_APPLE, isAnyLatched, isCommandCtrl, releaseLatched, tap, withLatched } from "./modifiers.ts"
@@ -29,6 +30,12 @@ const US_SYMBOLS: Record<string, string> = {
   Period: ".>",
   Slash: "/?",
 }
+
+const HIDDEN_ALT = "That key was not sent. Tor Browser hides Alt from pages, so press Alt in the Keys panel first."
+
+/** The character whose key is down, until its text arrives. With Alt, Tor Browser reports the plain key and no text. */
+let awaited = ""
+let hasExplainedAlt = false
 
 const typedText = (): string => keyboardField.value.replaceAll(PLACEHOLDER, "")
 const isCharacter = (key: string): boolean => [...key].length === 1
@@ -72,7 +79,8 @@ function onKeyDown(event: KeyboardEvent): void {
   const isAlone = event.key in TAPS && !isCommand && held.replace(event.key === "Alt" ? "a" : "m", "") === ""
   tap.key = isAlone && (tap.key || !event.repeat) ? event.key : ""
   if (event.isComposing || IGNORED_KEYS.includes(event.key)) return
-  if (typesText(event) && !isAnyLatched()) return
+  awaited = typesText(event) && !isAnyLatched() ? event.key : ""
+  if (awaited) return
   const key = shortcutKey(event)
   if (!isAnyLatched() && startPaste(key, held)) return // the browser's `paste` event follows
   event.preventDefault()
@@ -83,6 +91,10 @@ function onKeyDown(event: KeyboardEvent): void {
 
 function onKeyUp(event: KeyboardEvent): void {
   finishPaste()
+  if (event.key === awaited && !hasExplainedAlt) {
+    hasExplainedAlt = true
+    notify(HIDDEN_ALT)
+  }
   const tapped = event.key === tap.key && TAPS[tap.key]
   if (tapped) {
     event.preventDefault() // Alt would move the focus to the browser's menu
@@ -92,6 +104,7 @@ function onKeyUp(event: KeyboardEvent): void {
 }
 
 function onText(event: Event): void {
+  awaited = ""
   if (!(event instanceof InputEvent && event.isComposing)) sendTyped()
   else if (isAnyLatched())
     setTimeout(commitComposition, 0) // a phone composes even the letter of a shortcut

@@ -2,7 +2,7 @@
 import { noteButton } from "../clipboard/source.ts"
 import { canvas } from "../dom.ts"
 import { desktopPosition } from "../video/view.ts"
-import { may } from "../visit/state.ts"
+import { may, visit } from "../visit/state.ts"
 import { act, movePointer, position, turnWheel } from "./actions.ts"
 import { sequence } from "./delivery.ts"
 import { focusKeyboard } from "./focus.ts"
@@ -19,6 +19,7 @@ const BUTTONS = [
 /** One step of the wheel in pixels, lines and pages. */
 const STEP_SIZES = [100, 3, 1]
 const DRAG_PX = 5
+const HISTORY_GUARD = "lucid"
 
 /** The buttons that are down, and where they were pressed. */
 const pressed = new Map<number, [number, number]>()
@@ -68,7 +69,15 @@ function onWheel(event: WheelEvent): void {
   event.preventDefault()
 }
 
+/** Firefox lets no page cancel the mouse's Back button, so it gets an entry of this page to go back from. */
+function guardHistory(): void {
+  if (visit.isAdmitted && history.state !== HISTORY_GUARD && canvas.matches(":hover"))
+    history.pushState(HISTORY_GUARD, "") // this also leaves nothing for the Forward button
+}
+
 export function setUpMouse(): void {
+  canvas.addEventListener("mousemove", guardHistory)
+  addEventListener("popstate", guardHistory)
   canvas.addEventListener("wheel", onWheel, { passive: false })
   for (const type of ["contextmenu", "auxclick"]) canvas.addEventListener(type, (event) => event.preventDefault())
   addEventListener("blur", () => {

@@ -8,6 +8,8 @@ import { isOpen } from "./panels.ts"
 
 const CHARACTERS_MAX = 2000
 const PREVIEW_CHARACTERS = 160
+/** Of the notices that are written within this time, the first is the most important. */
+const TOGETHER_MS = 1000
 
 interface ChatLine {
   n: number
@@ -16,16 +18,19 @@ interface ChatLine {
   from: string
   name: string
   text: string
+  /** Whether the owner's machine has written it, for example about a time limit. */
+  notice?: boolean
 }
 
 const field = element("chat-text", HTMLInputElement)
 const known = new Set<number>()
 let unread = 0
 let announcement = ""
+let noticeAt = -Infinity
 
 /** Name the sender. A guest chooses their name freely, so it never stands alone. */
-function senderOf({ from, name }: ChatLine): string {
-  if (from === "owner") return "Owner"
+function senderOf({ from, name, notice }: ChatLine): string {
+  if (from === "owner") return notice ? "Automatic notice" : "Owner"
   if (from === visit.guestKey) return "You"
   return `Guest ${from.slice(0, 8)}${name ? ` (“${name}”)` : ""}`
 }
@@ -52,11 +57,13 @@ function onLine(line: ChatLine): void {
   scrollToEnd()
   if (isOwn || isOpen("chat-panel")) return
   setUnread(unread + 1)
-  if (!byId("note").hidden) return
-  // The machine's own notices, such as a time limit, come as the owner's lines.
+  const isUrgent = line.notice && line.at - noticeAt > TOGETHER_MS
+  if (line.notice) noticeAt = line.at
+  if (!byId("note").hidden && !isUrgent) return
   const characters = [...line.text]
   const preview = characters.slice(0, PREVIEW_CHARACTERS).join("") + (characters.length > PREVIEW_CHARACTERS ? "…" : "")
-  announcement = line.from === "owner" ? `Chat from the owner: ${preview}` : "New message in Chat from another guest."
+  if (line.from !== "owner") announcement = "New message in Chat from another guest."
+  else announcement = line.notice ? preview : `Chat from the owner: ${preview}`
   notify(announcement)
 }
 

@@ -41,7 +41,17 @@ function chooseSmoothing(): void {
   // A ratio of 2 may be Tor Browser's on an ordinary screen, so the scale has to be whole for both.
   const screenWidth = canvas.getBoundingClientRect().width * (devicePixelRatio === 2 ? 1 : devicePixelRatio)
   const isWhole = Math.abs(screenWidth - Math.round(screenWidth / canvas.width) * canvas.width) < 1
-  canvas.style.imageRendering = isWhole ? "pixelated" : ""
+  canvas.style.imageRendering = isWhole && !isUnscaledInFirefox() ? "pixelated" : ""
+}
+
+/**
+ * Return whether Firefox shows the canvas pixel for pixel. Smoothing then changes nothing, and without a GPU turning it
+ * off takes 10 ms per frame. Tor Browser hides the pixel ratio, but the thinnest line is one of the screen's pixels wide.
+ */
+function isUnscaledInFirefox(): boolean {
+  canvas.style.columnRule = "0.01px solid" // which a canvas never draws
+  const isOrdinaryScreen = CSS.supports("-moz-appearance", "none") && getComputedStyle(canvas).columnRuleWidth === "1px"
+  return isOrdinaryScreen && zoom === 1 && canvas.style.width === `${canvas.width}px`
 }
 
 /** Return the desktop's pixel under a position in the window. */
@@ -120,8 +130,27 @@ function toggleActualSize(): void {
 
 async function toggleFullScreen(): Promise<void> {
   if (document.fullscreenElement) return document.exitFullscreen()
-  await document.documentElement.requestFullscreen()
-  await navigator.keyboard?.lock?.().catch(() => {}) // Chromium then passes on Escape, Ctrl+W and Alt+Tab
+  // With a lock, the browser passes on Esc and Ctrl+W. Only a browser that knows the option reads it.
+  let isLocked = false
+  const options = {
+    get keyboardLock() {
+      isLocked = true
+      return "browser" as const
+    },
+  }
+  await document.documentElement.requestFullscreen(options).catch(() => {
+    isLocked = false
+    return document.documentElement.requestFullscreen()
+  })
+  const hasChromiumLock = await navigator.keyboard?.lock?.().then(
+    () => true,
+    () => false,
+  )
+  showHint(
+    isLocked || hasChromiumLock
+      ? "Esc now goes to the desktop: to leave full screen, hold it down or press Full screen"
+      : "in this browser Esc leaves full screen, so send it from the Keys panel",
+  )
 }
 
 function setMonitors(all: Monitor[]): void {
