@@ -45,7 +45,8 @@ BENCH_NEEDS: Final = {
     "seal": ("desktop", "apt=zstd", "apt=age", "apt=restic", "apt=borgbackup"),
     **dict.fromkeys(("verify", "record", "search", "play"), ("desktop",)),
     "page": ("desktop", "js=tests/bench/others"),
-    **dict.fromkeys(("session", "link"), ("desktop", "comparisons", "js=tests/bench/novnc_page")),
+    "session": ("desktop", "comparisons", "js=tests/bench/novnc_page", "xpra"),
+    "link": ("desktop", "comparisons", "js=tests/bench/novnc_page", "selkies"),
     "tests": ("extended",),
 }
 """Every benchmark, with the parts that `./lucid setup` installs for it."""
@@ -197,8 +198,9 @@ def lock(arguments: list[str]) -> None:
     (tools / "override").write_text("coincurve>=21\n")  # EELS requires an older one without a wheel for Python 3.13
     oracle = ["--override", ".run/lock/override", "--group", "pyproject.toml:oracle"]
     call(*resolve, *oracle, "-o", "tests/oracle/requirements.lock", *arguments)
+    call(*resolve, "-o", "tests/bench/selkies.lock", *arguments, "tests/bench/selkies.in")
     shutil.rmtree(tools)
-    report("wrote requirements.lock, requirements-dev.lock and tests/oracle/requirements.lock; next, run ./lucid audit")
+    report("wrote requirements.lock, requirements-dev.lock and the lock files in tests; next, run ./lucid audit")
 
 
 TASKS: Final[dict[str, Task]] = {

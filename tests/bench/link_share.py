@@ -32,7 +32,8 @@ from tests.bench.distant_guests import THIS, sharing
 from tests.bench.line import Line, reachable_onion
 from tests.bench.measure import table
 from tests.bench.novnc import NOVNC, PAGE, serve_novnc
-from tests.bench.remotes import SIZE, count_pictures, save_screen
+from tests.bench.remotes import SIZE, count_pictures, missing_programs, save_screen
+from tests.bench.selkies import SELKIES, serve_selkies
 from tests.bench.session import KEYS, SETTLE_S, WORKLOADS, type_keys, working
 from tests.released.archives import check_out_program
 from tests.system.waiting import awaited
@@ -158,6 +159,7 @@ PRODUCTS: Final = (
     *_with_and_without_circuits("Lucid", None),
     *_with_and_without_circuits("0.5.0", "b153a452"),
     Product("novnc", NOVNC.name, partial(_peer, serve_novnc, PAGE), NOVNC.missing_programs),
+    Product("selkies", "Selkies", partial(_peer, serve_selkies, ""), missing_programs([SELKIES])),
 )
 
 

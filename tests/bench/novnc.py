@@ -18,7 +18,7 @@ from tests.reservations import free_port
 LIBRARY: Final = Path(sys.prefix, "novnc_page", "node_modules", "@novnc", "novnc")
 PAGE: Final = "index.html"
 # The npm package has no page. Its docs/API.md says of compressionLevel: "Use high levels with very slow network
-# connections".
+# connections". Text is still legible at the lowest qualityLevel, and TigerVNC sharpens what stays still.
 _HTML: Final = """<!doctype html>
 <title>noVNC</title>
 <body style="margin: 0; height: 100vh">
@@ -26,6 +26,7 @@ _HTML: Final = """<!doctype html>
 import RFB from "./novnc/core/rfb.js"
 const desktop = new RFB(document.body, `ws://${location.host}/websockify`)
 desktop.compressionLevel = 9
+desktop.qualityLevel = 0
 </script>
 """
 

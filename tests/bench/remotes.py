@@ -221,6 +221,11 @@ async def _shadow(folder: Path, size: Size) -> AsyncIterator[Host]:
             yield host
 
 
+XPRA: Final = str(Path(__file__).parents[2] / ".run" / "xpra" / "env" / "bin" / "xpra")
+"""Where `./lucid bench session` installs conda-forge's build, if micromamba is available."""
+XPRA_TUNING: Final = ()
+
+
 @asynccontextmanager
 async def _xpra(folder: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
@@ -234,11 +239,13 @@ async def _xpra(folder: Path, size: Size) -> AsyncIterator[Host]:
         "--speaker=off",
         "--printing=no",
         "--webcam=no",
+        "--splash=no",
+        *XPRA_TUNING,
     ]
     async with virtual_display(*size) as display:
-        command = [*own, "xpra", "shadow", display, f"--bind-tcp=127.0.0.1:{port}", "--daemon=no", "--html=off"]
+        command = [*own, XPRA, "shadow", display, f"--bind-tcp=127.0.0.1:{port}", "--daemon=no", "--html=off"]
         command += ["--tray=no", f"--socket-dir={folder}", *quiet]
-        viewer = [*own, "xpra", "attach", "tcp://127.0.0.1:PORT/", "--tray=no", *quiet]
+        viewer = [*own, XPRA, "attach", "tcp://127.0.0.1:PORT/", "--tray=no", *quiet]
         async with _server(command, viewer, display, folder, port, size) as host:
             yield host
 
@@ -338,7 +345,7 @@ def share_x_cookie(folder: Path) -> None:
 
 PEERS: Final = (
     Remote("xrdp", ("xrdp", "Xorg", FREERDP, "openssl"), _xrdp),
-    Remote("xpra", ("xpra",), _xpra),
+    Remote("xpra", (XPRA,), _xpra),
     Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), _tigervnc),
     Remote("FreeRDP's shadow", (SHADOW_SERVER, FREERDP), _shadow),
 )
