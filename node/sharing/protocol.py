@@ -40,7 +40,10 @@ class SharingMessageKind(IntEnum):
     CONSENT = ord("C")
     """Guest: the signature."""
     WELCOME = ord("W")
-    """Owner: {watches, network, began, received, owner, session, guest, features}, and `waiting` until admission."""
+    """Owner: {watches, network, began, received, owner, session, guest, features}, and `waiting` until admission.
+
+    `transfers` is the path of the directory for files on the desktop, if the guest may know it.
+    """
     NO = ord("N")
     """Owner: the reason for ending the connection, as a JSON string."""
     EPOCH = ord("E")
@@ -92,7 +95,7 @@ class SharingMessageKind(IntEnum):
     DELIVERY = ord("v")
     """Owner: a signed statement of what was sent, which countersigns receipts (pipeline.proofs.delivery)."""
     CHAT = ord("c")
-    """Guest: a line of text. Owner: {n, at, from, name, text}."""
+    """Guest: a line of text. Owner: {n, at, from, name, text}, with `notice` if the machine has written it."""
     RESIZE = ord("Z")
     """Guest: {width, height}, the room that the viewer has for the picture."""
     POINT = ord("p")
@@ -105,7 +108,7 @@ class SharingMessageKind(IntEnum):
     TRANSFER = ord("b")
     """To a page, from whoever carries out its file transfers: the state of one."""
     LIST = ord("l")
-    """Owner: the files that a guest may download, as [{name, size}]."""
+    """Owner: the files that a guest may download, as [{name, size}]. A folder adds {folder, omitted, renamed}."""
     OFFER = ord("u")
     """Guest: {id, name, size} of a file to upload."""
     FETCH = ord("f")
