@@ -32,7 +32,7 @@ SPLIT_CLICK_S: Final = 0.4
 """GTK and Qt take presses that are further apart for single clicks."""
 SEPARATE_CLICKS_S: Final = 1.0
 """Presses this far apart are single clicks with any usual setting."""
-LONG_PRESS_S: Final = 1.0
+LONG_PRESS_S: Final = LATE_S
 """A button that is down for this much longer than the guest held it has repeated, or has opened a menu."""
 BATCH_KEYS: Final = 32
 """The number of waiting characters that are typed after one look at the desktop."""

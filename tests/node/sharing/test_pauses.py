@@ -192,7 +192,7 @@ def test_double_click_stays_one_after_a_stall():
     assert (applied[4] - applied[1] < 0.3, loss) == (True, None)
 
 
-@pytest.mark.parametrize(("seconds", "loss"), [(0.9, None), (1.2, input_queue.STRETCHED_CLICK)])
+@pytest.mark.parametrize(("seconds", "loss"), [(1.9, None), (2.2, input_queue.STRETCHED_CLICK)])
 def test_click_that_a_stall_turns_into_a_long_press_stops_later_input(seconds, loss):
     applied, reason = play(timed(*CLICK, 0.1, key("a")), [(1.05, 1.08 + seconds)])
     assert (len(applied), reason) == (2 if loss else 4, loss)
