@@ -12,7 +12,8 @@ amount of circuits"), and nothing is published for minutes. Ten at a time publis
 
 One upload is not enough: a third of subsequent dials query another HSDir and find nothing. Four are not enough either,
 because a service has two descriptors (for this time period and an adjacent one) whose uploads finish in any order. tor
-announces all uploads of a descriptor before the first completes, so we wait for the result of each.
+announces all uploads of a descriptor before the first completes, so we wait for the result of each. It can begin the
+second descriptor after the first is done, if an introduction circuit is slow, so we also wait until it has named both.
 """
 
 import secrets
@@ -39,6 +40,7 @@ PUBLISH: Final = "publish"
 _COLLISION_S: Final = 0.5
 """Retry delay after a collision. A closed control connection keeps its onion service for a moment."""
 _COLLISIONS: Final = 20
+_DESCRIPTORS: Final = 2
 
 
 class NotPublishedError(LucidError):
@@ -59,22 +61,24 @@ async def publish(control: TorControl, service: OnionService, limits: TorLimits,
         await _add(control, onion, service, readers)
         uploads = 0
         pending = 0
+        descriptors = set[str]()
         why = "no onion service directory responded"
         with trio.move_on_after(limits.publish_s) as patience:
             async for event in events:
-                match event.words[:2]:
-                    case ["UPLOAD", about] if about == onion:
+                match event.words:
+                    case ["UPLOAD", about, _, _, descriptor, *_] if about == onion:
                         pending += 1
-                    case ["UPLOADED", about] if about == onion:
+                        descriptors.add(descriptor)
+                    case ["UPLOADED", about, *_] if about == onion:
                         uploads = uploads + 1
                         pending = pending - 1
                         patience.deadline = min(patience.deadline, trio.current_time() + limits.settle_s)
-                    case ["FAILED", about] if about == onion:
+                    case ["FAILED", about, *_] if about == onion:
                         why = _reason(event)
                         pending = pending - 1
                     case _:
                         continue
-                if uploads >= limits.uploads and pending <= 0:
+                if uploads >= limits.uploads and pending <= 0 and len(descriptors) >= _DESCRIPTORS:
                     return onion
             raise TorClosedError(await control.wait_closed())
     if uploads:

@@ -89,8 +89,12 @@ class Script:
             self.collisions -= 1
             return b"550 Onion address collision\r\n"
         self.held.add(onion)
-        events = f"650 HS_DESC UPLOADED {onion} UNKNOWN $A~a\r\n" * self.uploads
-        return f"250-ServiceID={onion}\r\n250 OK\r\n{events}".encode()
+        return f"250-ServiceID={onion}\r\n250 OK\r\n{upload_events(onion, self.uploads)}".encode()
+
+
+def upload_events(onion: Onion, count: int) -> str:
+    begun = [f"650 HS_DESC UPLOAD {onion} UNKNOWN $A~a id{number % 2}\r\n" for number in range(count)]
+    return "".join(begun) + f"650 HS_DESC UPLOADED {onion} UNKNOWN $A~a\r\n" * count
 
 
 @asynccontextmanager
@@ -289,7 +293,7 @@ async def test_at_most_ten_onions_are_published_concurrently(autojump_clock: tri
         await trio.sleep(1)
         assert (tor.status().state, sent(fake, "ADD_ONION")) == (TorState.PUBLISHING, 10)
         for onion in list(script.held):
-            await fake.send(f"650 HS_DESC UPLOADED {onion} UNKNOWN $A~a\r\n".encode() * 4)
+            await fake.send(upload_events(onion, 4).encode())
         await trio.sleep(1)
         assert (len(tor.status().onions), sent(fake, "ADD_ONION")) == (10, 20)
         nursery.cancel_scope.cancel()
@@ -330,6 +334,9 @@ async def test_onion_is_served_once_all_uploads_have_finished(autojump_clock: tr
     async with scripted([seed], TorLimits(settle_s=50), silent) as (tor, fake, _), trio.open_nursery() as nursery:
         nursery.start_soon(tor.serve, OnionService(seed, {80: NOWHERE}))
         await trio.sleep(1)
+        await fake.send(4 * begun.replace(b" id ", b" other ") + 4 * done)
+        await trio.sleep(1)
+        assert tor.status().onions == ()  # clients may need the second descriptor
         await fake.send(6 * begun + 4 * done + failed)
         await trio.sleep(1)
         assert tor.status().onions == ()  # the sixth upload may be the one that clients need
