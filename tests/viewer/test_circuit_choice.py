@@ -29,7 +29,7 @@ def history(seed):
             _, circuit, sent = event
             if sent is None:
                 round_trips |= {circuit: draw.randrange(200, 900)} if (is_open := draw.random() < 0.85) else {}
-                call("onDialled", choice.on_dialled, now, circuit if is_open else None)
+                call("onDialled", choice.on_dialled, now, circuit - 1, circuit if is_open else None)
             elif circuit in round_trips:
                 call("onHeard", choice.on_heard, now, circuit)
                 call("onPong", choice.on_pong, now, circuit, sent)
@@ -43,7 +43,7 @@ def history(seed):
         steps.append([*step, choice.chosen, choice.number])
         round_trips = {circuit: ms for circuit, ms in round_trips.items() if circuit not in step.closes}
         due += [(now + ms, circuit, now) for circuit, ms in round_trips.items() if step.pings]
-        due += [(now + draw.randrange(9_000), now + 1, None)] * step.dials
+        due += [(now + draw.randrange(draw.choice([9_000, 9_000, 60_000])), now + 1, None)] * step.dials
     return calls, steps
 
 
@@ -73,9 +73,13 @@ def test_viewer_cuts_and_joins_the_stream_as_the_desktop_does():
     script = f"""const incoming = new viewer.Incoming(), outgoing = new viewer.Outgoing()
         const hex = bytes => Buffer.from(bytes).toString("hex")
         const messages = {json.dumps(pieces)}.flatMap(([at, piece]) => incoming.accept(at, Buffer.from(piece, "hex")))
-        const sent = messages.flatMap(message => outgoing.add(message))
+        const sent = messages.flatMap(message => {{
+          const offset = outgoing.length
+          outgoing.add(message)
+          return outgoing.piecesFrom(offset)
+        }})
         outgoing.acknowledge({len(stream) - 1})
-        console.log(JSON.stringify([messages, sent, outgoing.unacknowledged()].map(list => list.map(hex))))"""
+        console.log(JSON.stringify([messages, sent, outgoing.piecesFrom(0)].map(list => list.map(hex))))"""
     received, sent, kept = run("circuits/stream.ts", script)
     assert received == [(b"F" + message.content).hex() for message in messages]
     at = 0
@@ -83,4 +87,5 @@ def test_viewer_cuts_and_joins_the_stream_as_the_desktop_does():
         expected = CircuitMessage(CircuitMessageType.DATA, (at,), stream[at : at + min(len(piece) - 10, PIECE_BYTES)])
         assert piece == b"m" + expected.pack()[5:]
         at += len(expected.data)
-    assert (at, kept) == (len(stream), sent[-1:])
+    last = CircuitMessage(CircuitMessageType.DATA, (len(stream) - 1,), stream[-1:])
+    assert (at, kept) == (len(stream), [(b"m" + last.pack()[5:]).hex()])

@@ -37,6 +37,8 @@ KEPT: Final = 3
 """The chosen circuit and two spares. One spare would too often share a guard with it."""
 OPEN_MAX: Final = KEPT + 1
 """With the first circuit. A browser needs a temporary address for each of the others."""
+SLOW_DIAL_MS: Final = 10_000
+"""The age from which the search no longer waits for a dial, whose address may be queued behind other guests'."""
 REPLACE_MS: Final = 60_000
 REPLACE_LAST_SPARE_MS: Final = 10_000
 """The pauses between dials after the candidates. They double with each failure in a row, up to DOUBLINGS times."""
@@ -63,7 +65,9 @@ class _Record:
 class CircuitChoice(Generic[Key]):
     """Chooses among the circuits of one connection. Times are milliseconds on a monotonic clock.
 
-    The first circuit is given up once two others are measured, because file transfers use it.
+    The search keeps the best two candidates and replaces the third. While the third is slow to come, it replaces the
+    second instead, and the first circuit is the spare. The first circuit is given up once there are enough others,
+    because file transfers use it.
     """
 
     def __init__(self, first: Key, now: int) -> None:
@@ -74,13 +78,15 @@ class CircuitChoice(Generic[Key]):
         self._pinged_at = self._dialled_at = -inf
         self._doubted_at = inf
         self._heard_at = now
-        self._dials = self._dialling = self._failures = 0
+        self._dials = self._failures = 0
+        self._dialling = list[int]()
+        """When each dial under way began."""
         self._was_all_silent = False
         self._shared_stalls = deque[tuple[int, int]](maxlen=STALLS_KEPT)
 
-    def on_dialled(self, now: int, circuit: Key | None) -> None:
-        """Add the circuit that a dial has opened, or note that the dial has failed."""
-        self._dialling -= 1
+    def on_dialled(self, now: int, began: int, circuit: Key | None) -> None:
+        """Add the circuit that the dial of the tick at `began` has opened, or note that the dial has failed."""
+        self._dialling.remove(began)
         if circuit is None:
             self._failures += 1
         else:
@@ -127,7 +133,8 @@ class CircuitChoice(Generic[Key]):
         if pings := now - self._pinged_at >= PING_MS:
             self._pinged_at = now
         if dials := self._may_dial(now):
-            self._dials, self._dialling, self._dialled_at = self._dials + 1, self._dialling + 1, now
+            self._dials, self._dialled_at = self._dials + 1, now
+            self._dialling.append(now)
         return CircuitStep(pings, dials, closes)
 
     def _round_trip(self, circuit: Key) -> float:
@@ -142,12 +149,23 @@ class CircuitChoice(Generic[Key]):
         """Return the circuits that have answered a ping of that time or a later one, the best first."""
         return sorted((one for one, record in self._records.items() if record.answered >= time), key=self._round_trip)
 
+    def _candidates(self) -> list[Key]:
+        """Return the measured circuits other than the first, the best first."""
+        return [circuit for circuit in self._measured() if circuit != self._first]
+
+    def _candidates_kept(self, now: int) -> int:
+        if self._dials >= CANDIDATES:
+            return KEPT
+        is_held_up = self._first in self._records and any(now - began >= SLOW_DIAL_MS for began in self._dialling)
+        return 1 if is_held_up else KEPT - 1
+
     def _is_first_unwanted(self) -> bool:
-        return self._first in self._records and len({*self._measured()} - {self._first}) >= 2
+        enough = KEPT if self._dials < CANDIDATES else KEPT - 1
+        return self._first in self._records and len(self._candidates()) >= enough
 
     def _is_search_futile(self) -> bool:
         """Return whether dials keep failing, or the best candidates are so alike that a better one is unlikely."""
-        best = [self._round_trip(circuit) for circuit in self._measured() if circuit != self._first]
+        best = [self._round_trip(circuit) for circuit in self._candidates()]
         return self._failures >= KEPT or (len(best) >= KEPT and best[KEPT - 1] - best[0] <= GAIN_MS)
 
     def _choose(self, now: int, circuit: Key) -> None:
@@ -182,9 +200,9 @@ class CircuitChoice(Generic[Key]):
         losers = [circuit for circuit, record in self._records.items() if self._lag(record.answered, newest) > DEAD_MS]
         ranked = self._measured()
         if self._is_first_unwanted():
-            ranked = [one for one in ranked if one != self._first]
+            ranked = self._candidates()
             losers.append(self._first)
-        losers += ranked[KEPT - (self._dials < CANDIDATES) :]
+        losers += self._candidates()[self._candidates_kept(now) :]
         if is_all_silent and not self._was_all_silent and now - self._dialled_at >= REPLACE_MS:
             losers += [one for one in ranked if one != self.chosen][KEPT - 2 :]  # its successor may take other relays
         self._was_all_silent = is_all_silent
@@ -192,7 +210,7 @@ class CircuitChoice(Generic[Key]):
         return [one for one in drained if one != self.chosen]
 
     def _may_dial(self, now: int) -> bool:
-        count = len(self._records) + self._dialling
+        count = len(self._records) + len(self._dialling)
         if self._dials < CANDIDATES:
             return count < (OPEN_MAX if self._first in self._records else KEPT)
         pause = doubled(REPLACE_MS if count > 1 else REPLACE_LAST_SPARE_MS, inf, min(self._failures, DOUBLINGS))

@@ -97,18 +97,18 @@ class GuestBundle(CircuitBundle):
                     numbers = self._received, now, choice.number if circuit is choice.chosen else 0
                     circuit.note(CircuitMessage(CircuitMessageType.PING, numbers))
                 if step.dials:
-                    self._nursery.start_soon(self._dial, open_circuit)
+                    self._nursery.start_soon(self._dial, open_circuit, now)
             with trio.CancelScope() as self._pause:
                 await trio.sleep(TICK_MS / 1000)
 
-    async def _dial(self, open_circuit: OpenCircuit) -> None:
+    async def _dial(self, open_circuit: OpenCircuit, began: int) -> None:
         async with AsyncExitStack() as stack:
             circuit = None
             with suppress(CommandError):
                 circuit = _circuit(await stack.enter_async_context(open_circuit(self._temporary_address)))
             if not self.circuits:
                 return
-            self._choice.on_dialled(self._now(), circuit)
+            self._choice.on_dialled(self._now(), began, circuit)
             if circuit is not None:
                 circuit.note(CircuitMessage(CircuitMessageType.JOIN, data=self._secret))
                 self.circuits.append(circuit)

@@ -32,11 +32,11 @@ def owners_end(wire):
 class Connection:
     """An owner who sends numbered frames, and a guest who sends numbered keys."""
 
-    def __init__(self, nursery, round_trips, *, rate=500_000, by_address=False):
+    def __init__(self, nursery, round_trips, *, rate=500_000, by_address=False, dial_times=()):
         self._nursery, self._round_trips, self._rate, self._by_address = nursery, iter(round_trips), rate, by_address
         self.wires = [Wire(next(self._round_trips), rate)]
         self.dialled_at, self.most_open, self.published, self.addresses = [], 1, set(), 0
-        self._dialling = 0
+        self._dialling, self._dial_times = 0, iter(dial_times)
         self.is_admitted = True
         self.renewed = []
         temporary = TemporaryAddresses(self._host, self._close_circuits)
@@ -103,7 +103,7 @@ class Connection:
         self.most_open = max(self.most_open, len(self.guest.circuits) + self._dialling)
         try:
             assert not self._by_address or await temporary_address() in self.published
-            await trio.sleep(2)
+            await trio.sleep(next(self._dial_times, 2))
         finally:
             self._dialling -= 1
         if (round_trip := next(self._round_trips, None)) is None:
@@ -134,6 +134,19 @@ async def test_session_moves_to_the_best_of_eight_without_a_pause(autojump_clock
     await trio.sleep(addresses.LIFETIME_S if by_address else 70)
     assert len(connection.dialled_at) == CANDIDATES
     assert (connection.addresses, connection.published) == (by_address, set())
+    connection.assert_nothing_is_lost_or_repeated()
+
+
+async def test_search_goes_on_without_a_slow_dial_and_always_has_a_spare(autojump_clock, nursery):
+    connection = Connection(nursery, [0.5, 0.45, 0.7, 0.4, 0.6, 0.9, 0.25, 0.55, 0.65], dial_times=[2, 2, 100])
+    connection.play()
+    await trio.sleep(5)
+    for _ in range(90):
+        assert len(connection.open) >= 2
+        await trio.sleep(0.5)
+    assert (connection.chosen.round_trip_s, len(connection.dialled_at)) == (0.25, CANDIDATES)
+    await trio.sleep(60)
+    assert (connection.most_open, len(connection.open), connection.wires[0].is_open) == (OPEN_MAX, KEPT, False)
     connection.assert_nothing_is_lost_or_repeated()
 
 

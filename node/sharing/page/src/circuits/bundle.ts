@@ -13,6 +13,7 @@ const PUBLISH_MS = 120_000
 const DIAL_MS = 120_000
 
 interface Dial {
+  began: number
   timer: number
   probe?: AbortController
   socket?: WebSocket
@@ -29,6 +30,7 @@ export interface BundleListener {
 export type CircuitUrl = (host: string) => string | undefined
 
 const now = (): number => Math.round(performance.now())
+const kindOf = (message: Bytes): string => String.fromCharCode(message[0] ?? 0)
 
 function discard(socket: WebSocket): void {
   socket.onopen = socket.onmessage = socket.onclose = null
@@ -39,6 +41,8 @@ export class Bundle {
   private sockets: WebSocket[]
   private readonly choice: CircuitChoice<WebSocket>
   private readonly outgoing = new Outgoing()
+  /** The offset up to which each circuit has been given data. */
+  private readonly sent = new WeakMap<WebSocket, number>()
   private readonly incoming = new Incoming()
   private urlOf: CircuitUrl | null = null
   private secret: Bytes | null = null
@@ -66,11 +70,17 @@ export class Bundle {
     return [...new Set([this.choice.chosen, ...this.sockets])].map(({ url }) => url)
   }
 
-  /** Send a message on all circuits, or drop it if the connection is not open. */
+  /**
+   * Send a message on all circuits, or drop it if the connection is not open. Most messages only confirm a frame, and
+   * the spares get those with their next input or ping.
+   */
   send(message: Bytes): void {
-    for (const piece of this.urlOf ? this.outgoing.add(message) : [message]) {
-      for (const socket of this.sockets) sendOn(socket, piece)
+    if (!this.urlOf) {
+      sendOn(this.choice.chosen, message)
+      return
     }
+    this.outgoing.add(message)
+    for (const socket of kindOf(message) === Kind.shown ? [this.choice.chosen] : this.sockets) this.flush(socket)
   }
 
   /** Start to use several circuits, which the desktop must have offered. */
@@ -85,6 +95,11 @@ export class Bundle {
     for (const number of [...this.dials.keys()]) this.failDial(number)
     for (const socket of this.sockets.splice(0)) discard(socket)
     this.listener.onClosed(code, reason)
+  }
+
+  private flush(socket: WebSocket): void {
+    for (const piece of this.outgoing.piecesFrom(this.sent.get(socket) ?? 0)) sendOn(socket, piece)
+    this.sent.set(socket, this.outgoing.length)
   }
 
   private listen(socket: WebSocket): void {
@@ -117,7 +132,7 @@ export class Bundle {
     const circuit = this.dialled.get(socket)
     if (circuit) circuit.heardAt = now()
     let messages = [message]
-    if (this.urlOf && String.fromCharCode(message[0] ?? 0) === Kind.circuit) {
+    if (this.urlOf && kindOf(message) === Kind.circuit) {
       try {
         messages = this.handle(socket, unpack(message))
       } catch {
@@ -147,11 +162,13 @@ export class Bundle {
     const time = now()
     const { pings, dials, closes } = choice.tick(time)
     for (const socket of closes) this.drop(socket)
-    for (const socket of pings ? this.sockets : [])
+    for (const socket of pings ? this.sockets : []) {
       sendOn(socket, pack(Type.ping, [this.incoming.received, time, socket === choice.chosen ? choice.number : 0]))
+      this.flush(socket)
+    }
     if (dials) {
       const number = this.freeAddresses.pop() ?? ++this.addresses
-      this.dials.set(number, { timer: setTimeout(() => this.failDial(number), PUBLISH_MS) })
+      this.dials.set(number, { began: time, timer: setTimeout(() => this.failDial(number), PUBLISH_MS) })
       sendOn(choice.chosen, pack(Type.address, [number]))
     }
   }
@@ -173,8 +190,8 @@ export class Bundle {
       this.dialled.set(socket, { number, heardAt: -Infinity })
       this.sockets.push(socket)
       this.listen(socket)
-      const join = pack(Type.join, [], this.secret ?? undefined)
-      for (const message of [join, ...this.outgoing.unacknowledged()]) sendOn(socket, message)
+      sendOn(socket, pack(Type.join, [], this.secret ?? undefined))
+      this.flush(socket)
     }
   }
 
@@ -187,9 +204,11 @@ export class Bundle {
   }
 
   private endDial(number: number, socket: WebSocket | null): void {
-    clearTimeout(this.dials.get(number)?.timer)
+    const dial = this.dials.get(number)
+    if (!dial) return
+    clearTimeout(dial.timer)
     this.dials.delete(number)
-    this.choice.onDialled(now(), socket)
+    this.choice.onDialled(now(), dial.began, socket)
   }
 
   private withdraw(number: number): void {

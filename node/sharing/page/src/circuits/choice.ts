@@ -15,6 +15,7 @@ const GAIN_MS = 20
 const CANDIDATES = 8
 const KEPT = 3
 const OPEN_MAX = KEPT + 1
+const SLOW_DIAL_MS = 10_000
 const REPLACE_MS = 60_000
 const REPLACE_LAST_SPARE_MS = 10_000
 const DOUBLINGS = 5
@@ -51,7 +52,7 @@ export class CircuitChoice<Key> {
   private sharedStalls: { start: number; end: number }[] = []
   private doubtedAt = Infinity
   private dials = 0
-  private dialling = 0
+  private readonly dialling: number[] = []
   private failures = 0
   private wasAllSilent = false
 
@@ -67,8 +68,8 @@ export class CircuitChoice<Key> {
     return this.current.key
   }
 
-  onDialled(now: number, circuit: Key | null): void {
-    this.dialling--
+  onDialled(now: number, began: number, circuit: Key | null): void {
+    this.dialling.splice(this.dialling.indexOf(began), 1)
     if (circuit === null) this.failures++
     else this.open.push(new Candidate(circuit, now))
   }
@@ -110,7 +111,7 @@ export class CircuitChoice<Key> {
     const dials = this.mayDial(now)
     if (dials) {
       this.dials++
-      this.dialling++
+      this.dialling.push(now)
       this.dialledAt = now
     }
     return { pings, dials, closes }
@@ -125,13 +126,23 @@ export class CircuitChoice<Key> {
     return this.answeringSince(-Infinity).filter(({ roundTrip }) => roundTrip < Infinity)
   }
 
+  private candidates(): Candidate<Key>[] {
+    return this.measured().filter((one) => one !== this.first)
+  }
+
+  private candidatesKept(now: number): number {
+    if (this.dials >= CANDIDATES) return KEPT
+    const isHeldUp = this.open.includes(this.first) && this.dialling.some((began) => now - began >= SLOW_DIAL_MS)
+    return isHeldUp ? 1 : KEPT - 1
+  }
+
   private isFirstUnwanted(): boolean {
-    const others = this.measured().filter((one) => one !== this.first)
-    return this.open.includes(this.first) && others.length >= 2
+    const enough = this.dials < CANDIDATES ? KEPT : KEPT - 1
+    return this.open.includes(this.first) && this.candidates().length >= enough
   }
 
   private isSearchFutile(): boolean {
-    const best = this.measured().filter((candidate) => candidate !== this.first)
+    const best = this.candidates()
     const spread = (best[KEPT - 1]?.roundTrip ?? Infinity) - (best[0]?.roundTrip ?? 0)
     return this.failures >= KEPT || spread <= GAIN_MS
   }
@@ -174,10 +185,10 @@ export class CircuitChoice<Key> {
     const losers = this.open.filter(({ answered }) => this.lag(answered, newest) > DEAD_MS)
     let ranked = this.measured()
     if (this.isFirstUnwanted()) {
-      ranked = ranked.filter((one) => one !== this.first)
+      ranked = this.candidates()
       losers.push(this.first)
     }
-    losers.push(...ranked.slice(this.dials < CANDIDATES ? KEPT - 1 : KEPT))
+    losers.push(...this.candidates().slice(this.candidatesKept(now)))
     if (isAllSilent && !this.wasAllSilent && now - this.dialledAt >= REPLACE_MS)
       losers.push(...ranked.filter((one) => one !== this.current).slice(KEPT - 2))
     this.wasAllSilent = isAllSilent
@@ -185,7 +196,7 @@ export class CircuitChoice<Key> {
   }
 
   private mayDial(now: number): boolean {
-    const count = this.open.length + this.dialling
+    const count = this.open.length + this.dialling.length
     if (this.dials < CANDIDATES) return count < (this.open.includes(this.first) ? OPEN_MAX : KEPT)
     const pause = (count > 1 ? REPLACE_MS : REPLACE_LAST_SPARE_MS) * 2 ** Math.min(this.failures, DOUBLINGS)
     return count < KEPT && now - this.dialledAt >= pause

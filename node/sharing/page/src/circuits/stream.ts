@@ -6,29 +6,32 @@ const HEADER_BYTES = 5
 /** PIECE_BYTES_MAX in pipeline/video/fmp4.py. */
 const MESSAGE_BYTES_MAX = 1 << 26
 
-/** Keeps what was sent until the desktop acknowledges it, for circuits that join meanwhile. */
+/** Keeps what was sent until the desktop acknowledges it, for circuits that have not been given it yet. */
 export class Outgoing {
-  private length = 0
-  private pieces: { end: number; packed: Bytes }[] = []
+  length = 0
+  private unacknowledged: Bytes = new Uint8Array()
 
-  /** Append a message (kind ‖ content), and return the pieces that carry it. */
-  add(message: Bytes): Bytes[] {
-    const framed = join(message.subarray(0, 1), bigEndian(message.length - 1, 4), message.subarray(1))
-    const before = this.pieces.length
-    for (let at = 0; at < framed.length; at += PIECE_BYTES) {
-      const piece = framed.subarray(at, at + PIECE_BYTES)
-      this.pieces.push({ end: this.length + piece.length, packed: pack(Type.data, [this.length], piece) })
-      this.length += piece.length
-    }
-    return this.unacknowledged().slice(before)
+  /** Append a message (kind ‖ content). */
+  add(message: Bytes): void {
+    const size = bigEndian(message.length - 1, 4)
+    this.unacknowledged = join(this.unacknowledged, message.subarray(0, 1), size, message.subarray(1))
+    this.length += HEADER_BYTES + message.length - 1
   }
 
   acknowledge(offset: number): void {
-    this.pieces = this.pieces.filter(({ end }) => end > offset)
+    this.unacknowledged = this.from(offset)
   }
 
-  unacknowledged(): Bytes[] {
-    return this.pieces.map(({ packed }) => packed)
+  /** Return the pieces that carry the unacknowledged bytes from an offset on. */
+  piecesFrom(offset: number): Bytes[] {
+    const pieces: Bytes[] = []
+    for (let rest = this.from(offset); rest.length; rest = rest.subarray(PIECE_BYTES))
+      pieces.push(pack(Type.data, [this.length - rest.length], rest.subarray(0, PIECE_BYTES)))
+    return pieces
+  }
+
+  private from(offset: number): Bytes {
+    return this.unacknowledged.subarray(Math.max(0, offset - this.length + this.unacknowledged.length))
   }
 }
 
