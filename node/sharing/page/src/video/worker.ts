@@ -2,7 +2,7 @@
 import load, { type TinyH264 } from "tinyh264/es/TinyH264.js"
 import { type Bytes, join, viewOf } from "../bytes.ts"
 import { isSei, unitsOf } from "../mp4.ts"
-import { toRgba } from "./colours.ts"
+import { Converter } from "./colours.ts"
 
 const PICTURE_READY = 1
 const START_CODE = [0, 0, 0, 1]
@@ -23,12 +23,18 @@ interface FrameRequest {
   units: Bytes
 }
 
-export type WorkerRequest = SegmentRequest | FrameRequest | { type: "recycle"; pixels: ArrayBuffer }
+/** A converted picture. The page returns it once it is drawn. */
+interface Converted {
+  type: "picture"
+  segment: number
+  number: number
+  time: number
+  pixels: ArrayBuffer
+}
 
-export type WorkerResult =
-  | { type: "ready" }
-  | { type: "failed"; segment: number; reason: string }
-  | { type: "picture"; segment: number; number: number; time: number; pixels: ArrayBuffer }
+export type WorkerRequest = SegmentRequest | FrameRequest | Converted
+
+export type WorkerResult = { type: "ready" } | { type: "failed"; segment: number; reason: string } | Converted
 
 function post(result: WorkerResult, transfer: Transferable[] = []): void {
   self.postMessage(result, { transfer })
@@ -52,7 +58,8 @@ class SegmentDecoder {
   private readonly storage: number
   /** Three integers that the library fills in: the picture's address, its coded width and its coded height. */
   private readonly results: number
-  private readonly spare: ArrayBuffer[] = []
+  private readonly spare: Converted[] = []
+  private converter: Converter | undefined
 
   constructor(
     private readonly library: TinyH264,
@@ -70,15 +77,15 @@ class SegmentDecoder {
     const status = this.feed(toAnnexB(units))
     if (status !== PICTURE_READY) throw new Error(`a frame was refused with status ${status}`)
     const result = (index: number) => library.getValue(results + 4 * index, "i32")
-    const pixels = this.spare.pop() ?? new ArrayBuffer(4 * width * height)
-    toRgba(library.HEAPU8.subarray(result(0)), result(1), result(2), new Int32Array(pixels), width, height)
+    const { pixels, number: held } = this.spare.pop() ?? { pixels: new ArrayBuffer(4 * width * height), number: -1 }
+    this.converter ??= new Converter({ width: result(1), height: result(2) }, this.of)
+    this.converter.convert(library.HEAPU8.subarray(result(0)), number, new Int32Array(pixels), held)
     post({ type: "picture", segment, number, time, pixels }, [pixels])
   }
 
-  /** Keep a buffer that the page has drawn, because allocating one for each frame keeps the garbage collector busy. */
-  recycle(pixels: ArrayBuffer): void {
-    const fits = pixels.byteLength === 4 * this.of.width * this.of.height
-    if (fits && this.spare.length < SPARE_BUFFERS) this.spare.push(pixels)
+  /** Keep the newest pictures that the page has drawn, because the next ones usually differ little from them. */
+  recycle(picture: Converted): void {
+    if (picture.segment === this.of.segment && this.spare.push(picture) > SPARE_BUFFERS) this.spare.shift()
   }
 
   close(): void {
@@ -103,7 +110,7 @@ function serve(library: TinyH264): void {
   self.onmessage = ({ data: request }: MessageEvent<WorkerRequest>) => {
     try {
       if (request.type === "frame") decoder?.decode(request)
-      else if (request.type === "recycle") decoder?.recycle(request.pixels)
+      else if (request.type === "picture") decoder?.recycle(request)
       else {
         segment = request.segment
         decoder?.close()
