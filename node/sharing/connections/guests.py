@@ -28,6 +28,10 @@ SOUNDS_MAX: Final = 5
 OBSERVER_KEYFRAME_S: Final = 10.0
 """The minimum time between keyframes requested for an observer, because they cost every other guest bandwidth."""
 NAME_CHARACTERS_MAX: Final = 40
+ECHO_S: Final = 0.05
+"""How long the acknowledgement of input waits for the frame that shows its effect. tor uses Nagle's algorithm, so a
+message just ahead of that frame would hold it back at each relay, until TCP has confirmed the message.
+"""
 
 
 class GuestRefusedError(LucidError):
@@ -70,6 +74,8 @@ class Guest:
         self._is_ending = False
         self.heard_at = trio.current_time()
         self._more = trio.Event()
+        self._rest = trio.CancelScope()
+        """Ends the wait for `_more` when an acknowledgement is due."""
         self._notes, self._noted = float(NOTES_BURST), self.heard_at
         self.gets_frames = True
         """Whether the guest is sent the recorded frames. An RDP client's video comes from another encoder."""
@@ -130,15 +136,21 @@ class Guest:
         return {**row, "by_link": self.link.in_browser, "code": self.link.code} if self.link else row
 
     def enqueue(self, kind: SharingMessageKind, fields: Any) -> None:
-        """Queue a JSON message ahead of all waiting frames."""
+        """Queue a JSON message ahead of all waiting frames. An acknowledgement of input may follow the next frame."""
         self._outgoing.append(SharingMessage(kind, json.dumps(fields, ensure_ascii=False).encode()))
-        self._more.set()
+        if kind is SharingMessageKind.APPLIED:
+            self._rest.deadline = min(self._rest.deadline, trio.current_time() + ECHO_S)
+        else:
+            self._more.set()
 
     def acknowledge_input(self, progress: dict[str, object]) -> None:
         """Queue an acknowledgement in place of an unsent one, so that they do not pile up on a stalled connection."""
-        if self._outgoing and self._outgoing[-1].kind is SharingMessageKind.APPLIED:
-            self._outgoing.pop()
+        self._take_acknowledgement()
         self.enqueue(SharingMessageKind.APPLIED, progress)
+
+    def _take_acknowledgement(self) -> bytes:
+        is_last = self._outgoing and self._outgoing[-1].kind is SharingMessageKind.APPLIED
+        return self._outgoing.pop().pack() if is_last else b""
 
     def expect(self, header: bytes) -> None:
         """Send the video's MP4 header before the first frame, so that the viewer knows that video is pending."""
@@ -229,6 +241,7 @@ class Guest:
         ended = False
         while not ended:
             self._more, out, ended = trio.Event(), bytearray(), self._is_ending
+            self._rest, acknowledgement = trio.CancelScope(), self._take_acknowledgement()
             while self._outgoing:
                 message = self._outgoing.popleft()
                 if message.kind is SharingMessageKind.NO:  # a released `connect` may read nothing after it
@@ -240,9 +253,10 @@ class Guest:
             while self._sounds and not ended:
                 out += SharingMessage(SharingMessageKind.SOUND, self._sounds.popleft()).pack()
             out += b"" if ended else self._take_frame()
-            out += self._statements(ends=ended)
+            out += acknowledgement + self._statements(ends=ended)
             if out:
                 await self._send(bytes(out))
             if not (ended or (out and self._pacer.has_waiting)):
-                await self._more.wait()
+                with self._rest:
+                    await self._more.wait()
         self._has_ended = True
