@@ -202,7 +202,10 @@ def _with_colour_detail(pixels: Pixels, among: cells.Cells) -> cells.Cells:
         batch = numbers[start : start + _BATCH]
         rows, columns = (cells.CELL * part[:, None] + _WITH_BORDER for part in np.divmod(batch, among.shape[1]))
         offsets = width * rows.clip(0, height - 1)[:, :, None] + columns.clip(0, width - 1)[:, None, :]
-        blocks = words.take(offsets)[..., None].view(np.uint8)
+        squares = words.take(offsets)
+        # Most cells are grey or flat, which is much quicker to see.
+        has_colour = ((squares ^ squares >> 8) & 0xFFFF).any((1, 2)) & (squares != squares[:, :1, :1]).any((1, 2))
+        batch, blocks = batch[has_colour], squares[has_colour][..., None].view(np.uint8)
         energy = np.zeros(batch.size, np.float32)
         for channel in (0, 2):
             colour = np.subtract(blocks[..., channel], blocks[..., 1], dtype=np.float32)
