@@ -89,7 +89,8 @@ def make_parser() -> argparse.ArgumentParser:
         "--only",
         nargs="+",
         metavar="PRODUCT",
-        help="session: the same as --products; link: only share, access, cost (6 minutes) or distant (100 minutes)",
+        help="session: the same as --products; link: only share, stages (of a key's delay), access, cost (6 minutes) "
+        "or distant (100 minutes)",
     )
     parser.add_argument(
         "--products",

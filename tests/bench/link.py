@@ -1,17 +1,18 @@
 """Benchmark of sharing by link with a browser, over a private Tor network.
 
 link_share.py compares key latency with other products, and unattended.py measures unattended access with the same
-browser and link. distant.py runs whole sessions on a network with distances and stalls, and circuit_cost.py counts
-their circuits.
+browser and link. stages.py breaks a key's delay down. distant.py runs whole sessions on a network with distances and
+stalls, and circuit_cost.py counts their circuits.
 """
 
 import json
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import asdict
 from functools import partial
 from itertools import product
@@ -34,10 +35,11 @@ from tests.bench.link_share import BURSTS, Row, Testbed, choose_products, compar
 from tests.bench.novnc import NOVNC
 from tests.bench.remotes import share_x_cookie
 from tests.bench.session import MBIT
+from tests.bench.stages import BrowserLog, StageRow, measure_stages, print_stages
 from tests.bench.unattended import WAITING_S, AccessRow, measure_access, print_access
 
 RTTS: Final = (0, 300)
-PARTS: Final = ("share", "access", "cost", "distant")
+PARTS: Final = ("share", "stages", "access", "cost", "distant")
 ROUNDS: Final = 2
 PINGS: Final = 7
 SMALLEST: Final = {
@@ -70,7 +72,7 @@ async def _ping(socks: Path, echo: Onion) -> list[float]:
 
 @asynccontextmanager
 async def _testbed(
-    folder: Path, torrc: str, client: Path, host: Tor, added_ms: int, mbit: float, pictures: Path | None
+    folder: Path, torrc: str, client: Path, host: Tor, added_ms: int, mbit: float, pictures: Path | None, stdout: int
 ) -> AsyncIterator[Testbed]:
     """Run a browser whose link to its tor adds `added_ms`, and an onion service that echoes."""
     folder.mkdir()
@@ -79,7 +81,7 @@ async def _testbed(
     async with (
         listening_at(socks, slow.serve),
         listening_at(folder / "echo", _echo),
-        tor_browser(folder / "browser", socks) as browser,
+        tor_browser(folder / "browser", socks, stdout) as browser,
     ):
         ping = partial(_ping, socks, await reachable_onion(host, folder / "echo"))
         yield Testbed(folder, torrc, host, browser, slow, added_ms, ping, pictures)
@@ -96,8 +98,9 @@ async def _measure(
     mbit: float,
     pictures: Path | None,
     parts: dict[str, Callable[[Testbed], Awaitable[list]]],
+    stdout: int = subprocess.DEVNULL,
 ) -> dict[str, list]:
-    """Return the rows of each part, which gets a new browser for each round-trip time."""
+    """Return the rows of each part, which gets a new browser for each round-trip time. That prints to `stdout`."""
     rows = {part: [] for part in parts}
     async with (
         tor_network(folder / "net") as net,
@@ -109,7 +112,8 @@ async def _measure(
             status = await host.changed(status)
         for number, (added_ms, part) in enumerate(product(rtts, parts)):
             print(f"  {part}, Tor +{added_ms} ms", file=sys.stderr, flush=True)
-            async with _testbed(folder / str(number), net.torrc, client.socks, host, added_ms, mbit, pictures) as bed:
+            own = folder / str(number)
+            async with _testbed(own, net.torrc, client.socks, host, added_ms, mbit, pictures, stdout) as bed:
                 rows[part] += await parts[part](bed)
     return rows
 
@@ -133,7 +137,7 @@ def main(
     visits: Sequence[tuple[int, int]] = VISITS,
     length: SessionLength = LENGTH,
 ) -> None:
-    """Measure and print the chosen parts. `rounds` applies to share and access."""
+    """Measure and print the chosen parts. `rounds` applies to share, stages and access."""
     parts = only or PARTS
     if unknown := sorted({*parts} - {*PARTS}):
         sys.exit(f"there is no part {unknown[0]}: choose from {', '.join(PARTS)}")
@@ -144,27 +148,38 @@ def main(
         "share": partial(compare, products=compared, workloads=workloads, rounds=rounds, bursts=bursts),
         "access": partial(_access, rounds=rounds, waiting_s=waiting_s),
     }
-    rows, access_rows, cost_rows, distant = [], [], [], {}
+    rows, stage_rows, access_rows, cost_rows, distant = [], [], [], [], {}
     with tempfile.TemporaryDirectory(prefix="lb-", ignore_cleanup_errors=True) as folder:
         share_x_cookie(Path(folder))
         if chosen := {part: nearby[part] for part in parts if part in nearby}:
             results = trio.run(_measure, Path(folder), rtts or RTTS, mbit or MBIT, out, chosen)
             rows, access_rows = results.get("share", []), results.get("access", [])
+        if "stages" in parts:
+            with closing(BrowserLog()) as log:
+                probed = {"stages": partial(measure_stages, log=log, rounds=rounds, bursts=bursts)}
+                (own := Path(folder, "stages")).mkdir()
+                stage_rows = trio.run(_measure, own, rtts or RTTS, mbit or MBIT, None, probed, log.stdout)["stages"]
         if "cost" in parts:
             cost_rows = trio.run(measure_cost, Path(folder), layouts[0], visits)
         if "distant" in parts:
             distant = trio.run(partial(measure_distant, is_short=is_short), Path(folder), layouts, sessions, length)
     if as_json:
         samples = [{"product": name, **asdict(result)} for name, result in distant.items()]
-        print(json.dumps([*map(asdict, (*rows, *access_rows, *cost_rows)), *samples]))
+        print(json.dumps([*map(asdict, (*rows, *stage_rows, *access_rows, *cost_rows)), *samples]))
         return
-    _print(rows, access_rows, cost_rows, distant)
+    _print(rows, stage_rows, access_rows, cost_rows, distant)
 
 
 def _print(
-    rows: list[Row], access_rows: list[AccessRow], cost_rows: list[CostRow], distant: dict[str, DistantResult]
+    rows: list[Row],
+    stage_rows: list[StageRow],
+    access_rows: list[AccessRow],
+    cost_rows: list[CostRow],
+    distant: dict[str, DistantResult],
 ) -> None:
     print_share(rows)
+    if stage_rows:
+        print_stages(stage_rows)
     if access_rows:
         print_access(access_rows)
     if cost_rows:
