@@ -1,7 +1,7 @@
 """Resizes a fresh desktop to a guest's window.
 
-Only the display is changed here. The capture then starts a new video segment, which also updates the guests' list of
-monitors, and the window manager adjusts the maximised windows.
+Windows are first moved into the new size. The capture then starts a new video segment, which also updates the
+guests' list of monitors, and the window manager adjusts the maximised windows.
 """
 
 import math
@@ -12,6 +12,7 @@ from typing import Final
 import trio
 
 from node.runtime.nursery import bare_nursery
+from node.virtual_desktops.windows import make_room
 from node.virtual_desktops.x_server import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError
 
@@ -64,10 +65,14 @@ class DisplayResizer:
             await self._requested.wait()
             self._requested = trio.Event()
             try:
-                await trio.to_thread.run_sync(resize_display, self.display, *self._wanted, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(self._apply, *self._wanted, abandon_on_cancel=True)
             except NoDisplayError as error:
                 self._warn(f"the desktop keeps its size: {error}")
             await trio.sleep(INTERVAL_S)
+
+    def _apply(self, width: int, height: int) -> None:
+        if size := fit_size(*make_room(self.display, width, height)):
+            resize_display(self.display, *size)
 
 
 @asynccontextmanager

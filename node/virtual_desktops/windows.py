@@ -3,14 +3,16 @@
 Source: EWMH, "Root Window Properties" and "Other Root Window Messages".
 """
 
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any, Final
 
-from Xlib import X
+from Xlib import X, Xutil
 from Xlib.error import XError
 from Xlib.protocol.event import ClientMessage
 
+from pipeline.sources.x11.display import open_display
 from pipeline.sources.x11.properties import numbers
+from pipeline.sources.x11.viewport import XErrorTranslator
 
 BY_USER: Final = 2
 """Marks a request as a panel's. A window manager may refuse one that comes from an application."""
@@ -39,26 +41,41 @@ def ask_manager(connection: Any, window: Any, kind: str, *values: int) -> None:
     connection.screen().root.send_event(request, event_mask=X.SubstructureRedirectMask | X.SubstructureNotifyMask)
 
 
-def fit_windows(connection: Any, width: int, height: int) -> None:
-    """Move and shrink the windows into a smaller screen, before it gets that size. Panels keep their room."""
-    root = connection.screen().root
-    screen = root.get_geometry()
-    if width >= screen.width and height >= screen.height:
-        return
-    left, top, free_width, free_height = (
-        *numbers(connection, root, "_NET_WORKAREA")[:4],
-        *(0, 0, screen.width, screen.height),
-    )[:4]
-    free_width, free_height = free_width + width - screen.width, free_height + height - screen.height
-    for window in managed_windows(connection):
-        with suppress(XError):  # it has just closed
-            west, east, north, south = [*numbers(connection, window, "_NET_FRAME_EXTENTS"), 0, 0, 0, 0][:4]
-            size, corner = window.get_geometry(), root.translate_coords(window, 0, 0)
-            x, new_width = _fit_span(corner.x - west, size.width, west + east, left, free_width)
-            y, new_height = _fit_span(corner.y - north, size.height, north + south, top, free_height)
-            if not all(has_flag(connection, window, "STATE", f"MAXIMIZED_{way}") for way in ("HORZ", "VERT")):
-                values = _SET_FRAME_CORNER_AND_SIZE, x, y, new_width, new_height
-                ask_manager(connection, window, "_NET_MOVERESIZE_WINDOW", *values)
+def make_room(display: str, width: int, height: int) -> tuple[int, int]:
+    """Move and shrink the windows for a smaller screen, before it gets that size. Blocks. Raises NoDisplayError.
+
+    Return the size to set. It is larger than the wanted one if a window cannot shrink enough to show its buttons.
+    """
+    with closing(open_display(display)) as connection, XErrorTranslator(display):
+        root = connection.screen().root
+        screen = root.get_geometry()
+        if width >= screen.width and height >= screen.height:
+            return width, height
+        area = numbers(connection, root, "_NET_WORKAREA")
+        left, top, free_width, free_height = area[:4] if len(area) >= 4 else (0, 0, screen.width, screen.height)
+        panel_width, panel_height = screen.width - free_width, screen.height - free_height
+        frames = []
+        for window in managed_windows(connection):
+            with suppress(XError):  # it has just closed
+                west, east, north, south = [*numbers(connection, window, "_NET_FRAME_EXTENTS"), 0, 0, 0, 0][:4]
+                if (hints := window.get_wm_normal_hints()) and hints.flags & Xutil.PMinSize:
+                    width = max(width, min(screen.width, hints.min_width + west + east + panel_width + 1))
+                    height = max(height, min(screen.height, hints.min_height + north + south + panel_height + 1))
+                size, corner = window.get_geometry(), root.translate_coords(window, 0, 0)
+                across, down = (
+                    (corner.x - west, size.width, west + east),
+                    (corner.y - north, size.height, north + south),
+                )
+                if not all(has_flag(connection, window, "STATE", f"MAXIMIZED_{way}") for way in ("HORZ", "VERT")):
+                    frames.append((window, across, down))
+        width, height = width - width % 2, height - height % 2  # for H.264; the pixel added above makes this round up
+        for window, across, down in frames:
+            x, new_width = _fit_span(*across, left, width - panel_width)
+            y, new_height = _fit_span(*down, top, height - panel_height)
+            values = _SET_FRAME_CORNER_AND_SIZE, x, y, new_width, new_height
+            ask_manager(connection, window, "_NET_MOVERESIZE_WINDOW", *values)
+        connection.sync()
+    return width, height
 
 
 def _fit_span(start: int, length: int, frame: int, free_start: int, free_length: int) -> tuple[int, int]:

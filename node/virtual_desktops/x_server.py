@@ -17,7 +17,6 @@ from typing import Any, Final
 
 import trio
 
-from node.virtual_desktops.windows import fit_windows
 from pipeline.child import child
 from pipeline.sources.sound import NoSoundError
 from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority, open_display
@@ -61,7 +60,6 @@ def resize_display(display: str, width: int, height: int) -> None:
             raise NoDisplayError(
                 f"{display} cannot be resized to {width}×{height}: use at most {allowed.max_width}×{allowed.max_height}"
             )
-        fit_windows(connection, width, height)
         connection.grab_server()  # other programs must not see the screen without its monitor
         current = root.get_geometry()
         if (current.width, current.height) != (width, height):

@@ -18,6 +18,7 @@ from node.sharing.connections.guest_rights import Level
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.virtual_desktops.application.runs import offer_runs, request_run
 from pipeline.proofs.rights import Right
+from tests.injecting import CLICK
 from tests.node.access.application_guest import ENTER, entered
 from tests.node.access.machine import add, new_home, running
 from tests.node.access.visits import processes_with, verified
@@ -166,6 +167,24 @@ async def test_other_device_lost_right_and_locked_account_get_no_running_applica
         assert processes_with(other_word)
         await awaited("end of its desktop", lambda: len(machine.listener.desktops.displays) == 1)
     assert not processes_with(other_word)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("walls")
+async def test_keys_right_after_alt_tab_or_a_click_on_the_list_reach_the_chosen_window(tmp_path):
+    home = new_home(tmp_path / "home")
+    added, files, _ = editor_device(home)
+    async with running(home) as machine, entered(machine, added) as visitor:
+        await shell(visitor, files, "name=first; name=second xterm -T Second -e sh & echo")
+        await visitor.has_focus_on("Second")
+        await visitor.sees_window_list()
+        alt_tab = [["k", "Tab", "a"]]
+        for step, switch in enumerate((alt_tab, alt_tab, [["m", 40, 710], *CLICK], [["m", 300, 710], *CLICK])):
+            await visitor.act(*switch, ["t", f"echo $name >{step}"], ENTER)
+            result = files / str(step)
+            name = await awaited("line", lambda result=result: result.exists() and result.read_text())
+            assert name == ("first\n", "second\n")[step % 2]
+            await visitor.has_focus_on(("Editor", "Second")[step % 2])
 
 
 @pytest.mark.long

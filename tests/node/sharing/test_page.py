@@ -124,9 +124,10 @@ async def test_pointer_coordinates_are_correct_in_single_monitor_view(kind: str)
 
 async def test_guest_is_warned_before_the_only_application_closes() -> None:
     async with open_viewer("chromium", features=["application"]) as (desk, page):
-        await page.says("Save before you leave")
+        last_note = "return document.getElementById('note-text').textContent"  # it is shown only for a while
+        assert "Save before you leave" in await page.run(last_note)
         await page.run("dispatchEvent(new Event('beforeunload', {cancelable: true}))")
-        await page.says("Save before you close this tab")
+        assert "Save before you close this tab" in await page.run(last_note)
         await page.press("#disconnect")
         await page.says("Have you saved your work?")
         await page.press("#stay")

@@ -42,6 +42,7 @@ def test_size_is_validated_and_clamped(window: tuple[Any, Any], desktop: tuple[i
 async def test_latest_request_wins_after_the_interval(mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch) -> None:
     applied, received = trio.open_memory_channel[tuple[int, int]](10)
     monkeypatch.setattr(resizing, "resize_display", lambda _display, *size: trio.from_thread.run(applied.send, size))
+    monkeypatch.setattr(resizing, "make_room", lambda _display, *size: size)
     resizer = DisplayResizer(":none", pytest.fail)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(resizer.run)

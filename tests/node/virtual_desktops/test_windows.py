@@ -5,15 +5,16 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 import trio
-from Xlib import XK, X, Xatom
+from Xlib import XK, X, Xatom, Xutil
 
 from node.virtual_desktops.application.command import application_session
 from node.virtual_desktops.application.window_list import ENTRY_WIDTH, HEIGHT, show_window_list
 from node.virtual_desktops.desktop import fresh_desktop
 from node.virtual_desktops.processes import supervised
+from node.virtual_desktops.resizing import running_resizer
 from node.virtual_desktops.windows import managed_windows
-from node.virtual_desktops.x_server import resize_display, virtual_display
-from pipeline.sources.x11.display import open_display
+from node.virtual_desktops.x_server import virtual_display
+from pipeline.sources.x11.display import open_display, screen_size
 from pipeline.sources.x11.properties import numbers
 from tests.system.waiting import awaited
 from tests.windowed import xdotool
@@ -75,6 +76,11 @@ class Program:
 
         return (await awaited("event", received))[0]
 
+    async def shrinks(self, wanted, expected=None):
+        async with running_resizer(self.display, pytest.fail) as resizer:
+            resizer.request(*wanted)
+            await awaited(f"screen of {expected or wanted}", lambda: screen_size(self.display) == (expected or wanted))
+
     async def do(self, *words):
         await xdotool(self.display, *words)
 
@@ -135,9 +141,12 @@ async def test_dialog_is_moved_kept_in_view_and_closed_but_offers_no_menu(tmp_pa
         assert await program.receiver(XK.XK_x) == dialog
         assert program.frame(main) == (0, 0, WIDTH, SCREEN_HEIGHT), "a dialog needs no list"
 
-        resize_display(program.display, 420, 340)
-        await program.ends_at(main, 340)
-        await program.fits(dialog, 420, 340)
+        dialog.set_wm_normal_hints(flags=Xutil.PMinSize, min_width=100, min_height=351)
+        needed = 351 + sum(program.property("_NET_FRAME_EXTENTS", dialog)[2:])
+        needed += needed % 2
+        await program.shrinks((420, 340), (420, needed))
+        await program.ends_at(main, needed)
+        await program.fits(dialog, 420, needed)
         _, top, right, _ = program.frame(dialog)
         await program.do("mousemove", right - 12, top + 10, "click", 1)
         assert await program.receiver() == dialog
@@ -158,7 +167,7 @@ async def test_default_desktop_brings_windows_back_above_its_panel(tmp_path, mon
             minimised = await program.open(b"Minimised")
             await program.do("windowmove", "--sync", terminal.id, 420, 330, "windowmove", minimised.id, 390, 150)
             await program.do("windowminimize", "--sync", minimised.id)
-            resize_display(display, 560, 400)
+            await program.shrinks((560, 400))
             await program.do("windowactivate", "--sync", minimised.id)
             for window in (terminal, minimised):
                 await program.fits(window, 560, 400 - panel)
