@@ -33,8 +33,8 @@ async def check_text_clipboard(page: Browser, sharing: Program, display: str, re
     await page.run(
         # the browser's own clipboard is empty
         'const event = new Event("paste"); event.clipboardData = {getData: () => "von hier"};'
-        'const field = document.getElementById("text"); field.dispatchEvent(event);'
-        'field.dispatchEvent(new KeyboardEvent("keydown", {key: "Insert", shiftKey: true}))'
+        'const field = document.getElementById("text");'
+        'field.dispatchEvent(new KeyboardEvent("keydown", {key: "Insert", shiftKey: true})); field.dispatchEvent(event)'
     )
     await awaited("the pasted text", lambda: received.read_text().endswith("hier"))
     program = await trio.to_thread.run_sync(X11Clipboard, display)
@@ -201,7 +201,7 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(kind: 
                         await trio.sleep(0.05)
                 assert received.read_text() == "grüß €\n"
                 await check_text_clipboard(page, sharing, display, received)
-                assert received.read_text() == "grüß €\n\x16von hier"
+                assert received.read_text() == "grüß €\nvon hier"
                 await check_audio(page, sharing, address)
                 await check_file_transfer(page, sharing, folder / "kept")
                 await sharing.type("deny keyboard")
@@ -217,7 +217,7 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(kind: 
                 assert "ended your visit" in await wait_for_script(
                     page, "return lucid.isOver && $('state').textContent"
                 )
-            assert received.read_text() == "grüß €\n\x16von hier"
+            assert received.read_text() == "grüß €\nvon hier"
             assert await sharing.interrupt() == 0
         verdict = await typed(owner.home.path, "verify", "last")
         assert (verdict["valid"], verdict["guests"]) == (True, [guest.node.hex()])

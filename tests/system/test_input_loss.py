@@ -155,6 +155,12 @@ async def check_pastes_keep_their_place(guest, network, folder):
     await window.xdotool("key", "ctrl+v", "Return")
     await window.continue_input("send it as a file.\n1 key and 1 paste did not arrive")
 
+    def copy_once(event, coming):
+        if event.kind == "k":
+            del devices.apply
+            devices.copies += 1
+        return type(devices).apply(devices, event, coming)
+
     await copy(window, b"password")
     with network.stalled():
         await window.xdotool("key", "ctrl+c", "ctrl+v")
@@ -162,8 +168,13 @@ async def check_pastes_keep_their_place(guest, network, folder):
         await copy(window, b"newer")
         await window.xdotool("key", "ctrl+c", "ctrl+v")
         await window.until("lucid.heldInput >= 4")
-        devices.copies += 1
+        devices.apply = copy_once
     await expect(guest, ["k", "c", "c"], *PASTE_KEY, ["k", "c", "c"], "newer", *PASTE_KEY)
+
+    guest.stage.desk.pastes.note_change(None)
+    await window.click("#clipboard")
+    await window.xdotool("key", "ctrl+v", "Return")
+    await window.continue_input("someone else has changed the desktop's clipboard")
 
 
 async def check_minimising_cancels_a_drag(guest):

@@ -28,7 +28,7 @@ from tests.windowed import BROWSERS, REAL_FOCUS, Window, windowed
 
 pytestmark = [pytest.mark.component, pytest.mark.extended]
 
-F9, C, V, X_KEY = 75, 54, 55, 53
+F9, C, V, X_KEY, INSERT = 75, 54, 55, 53, 118
 
 
 class OwnerConnection:
@@ -213,6 +213,12 @@ async def copy_in_another_window(window: Window, selection: str) -> None:
     await window.xdotool("windowactivate", "--sync", browser, "sleep", 0.5)
 
 
+async def check_question(guest: Session) -> None:
+    await guest.window.xdotool("key", "ctrl+v", "Return")
+    await guest.window.continue_input("which clipboard you meant")
+    assert (names_of(await guest.received()), guest.line.pasted) == ([], [])
+
+
 @pytest.mark.parametrize("kind", BROWSERS)
 async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp_path: Path) -> None:
     async with session(kind, tmp_path) as guest, trio.open_nursery() as nursery:
@@ -253,16 +259,19 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
         await window.until("lucid.pastesDesktop")
         assert await guest.pastes() == [], "its own copy does not come back as plain text"
         await window.click("#clipboard")
+        await copies("one more")
+        assert await guest.pastes() == ["one more"]
         await guest.received([CTRL, C])
         await copy_in_another_window(window, "primary")
+        if kind == "firefox":  # it reports no copy, so the guest may have copied the same text again
+            await check_question(guest)
+            await window.click("#clipboard")
         assert await guest.pastes() == [], "only looking elsewhere changes nothing"
         await guest.received([CTRL, C])
         await copy_in_another_window(window, "clipboard")
-        if kind == "firefox":  # Firefox does not report the copy, so the viewer sends nothing and points to the button
-            assert await guest.pastes() == []
-            await window.until("$('state').textContent.includes('Paste from')")
-            await window.click("#clipboard")
-        assert await guest.pastes() == ["elsewhere"]
+        assert await guest.pastes() == ["elsewhere"], "the clipboard has changed while the guest was away"
+        assert (names_of(await guest.received([SHIFT, INSERT])), guest.line.pasted) == (["shift+Insert"], ["elsewhere"])
+        guest.line.pasted.clear()
         async with child(["xclip", "-display", window.display, "-quiet", "-selection", "primary", __file__]):
             await window.xdotool("mousemove", *await window.locate("canvas"), "sleep", 0.5, "click", 2, "sleep", 0.5)
             assert (names_of(await guest.received()), guest.line.pasted) == (["2"], [])
