@@ -106,3 +106,17 @@ async def test_text_is_legible_and_no_tile_is_stale(kind, settings, decoder, enc
         await sees(window.display, BOTH)
         await check_invalid_update(window, host, stage)
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("ratio", "rendering"), [("1", "auto"), ("2", "pixelated")])
+async def test_tor_browser_turns_smoothing_off_only_on_a_dense_screen(ratio, rendering):
+    """It reports a ratio of 2 for both screens. Without a GPU, "pixelated" takes 10 ms per frame."""
+    settings = STANDARD | {"layout.css.devPixelsPerPx": ratio}
+    async with linked_desktop() as stage, windowed("firefox", settings) as window:
+        await window.page.show(stage.link().text())
+        await window.page.press("#agree")
+        await window.page.press("#scale")
+        await window.until("$('scale').ariaPressed === 'true'")
+        shown = await window.until("[devicePixelRatio, getComputedStyle($('screen')).imageRendering]")
+        assert shown == [2, rendering]
