@@ -23,7 +23,9 @@ const pass = async seconds => {
   }
 }
 const elements = {}, $ = id => elements[id] ??= new HTMLElement()
-class HTMLElement { hidden = true; textContent = ""; dataset = {}; addEventListener() {} }
+class HTMLElement {
+  hidden = true; textContent = ""; dataset = {}; classList = {toggle() {}, remove() {}}; addEventListener() {}
+}
 const [HTMLCanvasElement, HTMLTextAreaElement, HTMLDialogElement] = Array(3).fill(HTMLElement)
 const document = {getElementById: $}, note = () => $("note").hidden ? "" : $("note-text").textContent
 const gateway = {isUp: true, allowsFetch: true}
