@@ -24,7 +24,7 @@ const pass = async seconds => {
 }
 const elements = {}, $ = id => elements[id] ??= new HTMLElement()
 class HTMLElement {
-  hidden = true; textContent = ""; dataset = {}; classList = {toggle() {}, remove() {}}; addEventListener() {}
+  hidden = true; textContent = ""; dataset = {}; classList = {toggle() {}}; addEventListener() {}
 }
 const [HTMLCanvasElement, HTMLTextAreaElement, HTMLDialogElement] = Array(3).fill(HTMLElement)
 const document = {getElementById: $}, note = () => $("note").hidden ? "" : $("note-text").textContent

@@ -28,7 +28,7 @@ export function showHint(message: string): void {
 
 /** Show a note. One that stays must be dismissed by the guest. */
 export function notify(message: string, stays = false): void {
-  byId("messages").classList.remove("hinting")
+  byId("messages").classList.toggle("hinting", false)
   setText("note-text", message)
   setVisible("note", true)
   clearTimeout(noteTimer)
