@@ -64,6 +64,10 @@ def test_common_work_needs_no_question(play):
     assert play([(options, rounds) for options in BROWSERS]) == [[]] * len(BROWSERS)
 
 
+def test_paste_right_after_a_selection_waits_for_its_report(play):
+    assert play([(FIREFOX | {"rests": [1500, 0, 0, 0]}, [["select", "look", "select", "paste"]])]) == [[]]
+
+
 def test_guest_who_receives_copies_can_leave_at_any_time(play):
     rounds = [["select", "copy", "paste"], ["look", "select", "look", "paste"], ["copyAgain", "paste"]]
     assert play([(FIREFOX | {"mayCopy": 1}, rounds)]) == [[]]

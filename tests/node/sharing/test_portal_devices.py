@@ -16,6 +16,7 @@ import trio
 
 from node.sharing.clipboards.clipboard import PICTURE, TEXT_BYTES_MAX
 from node.sharing.input.devices import NO_CLIPBOARD, Devices, open_devices
+from node.sharing.input.events import InputRefusedError
 from node.sharing.input.portal_input import IBUS, NOT_IN_LAYOUT, REFUSED, UNKNOWN_LAYOUT, layout_in_settings
 from pipeline.sources.portal.bus import DAEMON
 from pipeline.sources.portal.layout import arrange
@@ -242,3 +243,5 @@ async def test_paste_that_no_program_fetches_is_reported(monkeypatch):
     async with fake_gnome() as desktop, sharing(desktop, monkeypatch) as stage:
         assert await stage.devices.clipboard.put("unfetched")
         assert not await stage.devices.clipboard.wait_until_pasted()
+        with pytest.raises(InputRefusedError, match="clipboard is empty"):
+            await stage.devices.clipboard.wait_until_pasted()

@@ -92,9 +92,11 @@ export function notePaste(content: string): (earlier: EarlierInput) => Meaning |
   const replaced = isMirror ? undefined : mirror?.of
   isCopyPossible = false
   return ({ isApplied, isSettled }) => {
-    if (awaitsCopy && !(pastesDesktop() && !desktopCopy.isPasted ? isApplied : isSettled)) return null
+    const hasLeftSince = paste.absences > desktopCopy.earliest
+    const isSurelyDesktop = pastesDesktop() && !desktopCopy.isPasted && !hasLeftSince // whatever is still reported
+    if (awaitsCopy && !(isSurelyDesktop ? isApplied : isSettled)) return null
     const isNew = !isMirror && (content !== lastPaste.content || replaced === desktopCopy)
-    const mayBeNewer = !isMirror && paste.absences > desktopCopy.earliest
+    const mayBeNewer = !isMirror && hasLeftSince
     // The change must have followed the desktop's copy if the guest had no opportunity for it before.
     const wasKnown = desktopCopy.isPasted || replaced === desktopCopy
     const isNewer = isNew && (wasKnown || (mayBeNewer && lastPaste.absences >= desktopCopy.latest))
