@@ -4,7 +4,6 @@ from math import inf
 from typing import Final
 
 import trio
-from Xlib import XK
 
 from consensus.ids import NodeId
 from node.sharing.clipboards.clipboard import Clipboard
@@ -48,5 +47,5 @@ class PasteCheck:
             if self._informed is not None and node not in self._informed:
                 self._informed.add(node)
                 raise InputRefusedError(REPLACED)
-            await self._clipboard.expect_paste(has_other_uses=event.values == (XK.XK_v, "c"))
+            await self._clipboard.expect_paste(has_other_uses=event.values == (ord("v"), "c"))
         return trio.current_time() < now + STALL_S
