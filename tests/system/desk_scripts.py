@@ -7,6 +7,7 @@ depends on the picture. The positions are those of the default virtual desktop, 
 from collections import defaultdict
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from itertools import accumulate
 from random import Random
 from typing import Final
 
@@ -19,7 +20,7 @@ FIRST_CLIPBOARD: Final = "unrelated"
 KEY_S: Final = 0.07
 BRIEF_S, GLANCE_S, MENU_S, WINDOW_S = 0.3, 1.0, 1.5, 4.0
 """The pauses between two steps, after a command, for a menu to open, and for a window or a program to open."""
-STALL_S, BETWEEN_STALLS_S = (4.0, 9.0), (0.5, 3.0)
+STALL_S, WINDOW_STALL_S, BETWEEN_STALLS_S = (2.0, 9.0), (WINDOW_S + 2, 9.0), 1.0
 OUTAGE_S: Final = 26.0
 """Long enough that input must be lost."""
 DESKTOP_COPIES: Final = 2
@@ -101,17 +102,25 @@ class Script:
         return {**self.files, "desktop's clipboard": self._copy.text, "guest's clipboard": copies[-1].text}
 
     def stalls(self) -> dict[int, Stall]:
-        """Return the stalls by the number of the step before which they start. They cover most of the script."""
-        draw, stalls, until_next = Random(f"{self.seed} stalls"), {}, 0.0
-        is_outage_due = self.has_outage
-        for number, step in enumerate(self.steps):
-            if until_next <= 0:
-                directions = draw.choice((DIRECTIONS, DIRECTIONS, DIRECTIONS[:1], DIRECTIONS[1:]))
-                stalls[number] = Stall(round(draw.uniform(*STALL_S), 1), directions)
-                if is_outage_due and number > len(self.steps) // 3:
-                    stalls[number], is_outage_due = Stall(OUTAGE_S, DIRECTIONS), False
-                until_next = stalls[number].seconds + draw.uniform(*BETWEEN_STALLS_S)
-            until_next -= step.inputs * KEY_S + step.pause_s
+        """Return the stalls by the number of the step before which they start.
+
+        They hold the input around as many opening windows as possible, and fill the time between those at random.
+        """
+        draw, stalls = Random(f"{self.seed} stalls"), dict[int, Stall]()
+        starts = [0.0, *accumulate(step.inputs * KEY_S + step.pause_s for step in self.steps)]
+        if self.has_outage:
+            stalls[len(self.steps) // 3] = Stall(OUTAGE_S, DIRECTIONS)
+        numbers = draw.sample(range(len(self.steps)), len(self.steps))
+        for number in sorted(numbers, key=lambda number: self.steps[number].pause_s < WINDOW_S):
+            opens_window = self.steps[number].pause_s >= WINDOW_S
+            seconds = round(draw.uniform(*(WINDOW_STALL_S if opens_window else STALL_S)), 1)
+            directions = draw.choice([DIRECTIONS, DIRECTIONS[:1], *([] if opens_window else [DIRECTIONS[1:]])])
+            if all(
+                starts[number] + seconds + BETWEEN_STALLS_S <= starts[other]
+                or starts[other] + stall.seconds + BETWEEN_STALLS_S <= starts[number]
+                for other, stall in stalls.items()
+            ):
+                stalls[number] = Stall(seconds, directions)
         return stalls
 
     # ------------------------------------------------------------------ tasks in the terminal

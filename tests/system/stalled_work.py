@@ -35,6 +35,7 @@ from tests.system.desk_scripts import (
     GLANCE_S,
     KEY_S,
     TERMINAL,
+    WINDOW_S,
     Act,
     Script,
     Stall,
@@ -246,6 +247,7 @@ async def seated_guest(script: Script, folder: Path) -> AsyncIterator[tuple[Blin
         await arrange_windows(desktop, files)
         guest = BlindGuest(window, link, folder, stack)
         await guest.prepare()
+        await trio.sleep(WINDOW_S)  # input stops if its guest has not yet seen that the focus has moved
         await window.until(LIVE)
         try:
             yield guest, desktop, files
