@@ -83,6 +83,11 @@ class InputEvent(NamedTuple):
         return self.kind == "k" and self.values[0] in {XK.XK_Return, XK.XK_KP_Enter}
 
     @property
+    def is_escape(self) -> bool:
+        """Whether a terminal's program takes it for Alt if the next key follows within milliseconds."""
+        return self.kind == "k" and self.values[0] == XK.XK_Escape
+
+    @property
     def is_shortcut(self) -> bool:
         """Whether it is a key with a modifier."""
         return self.kind == "k" and bool(self.values[1])

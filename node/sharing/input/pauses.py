@@ -8,8 +8,6 @@ Nothing here does I/O or reads a clock.
 from math import dist, inf
 from typing import Final, NamedTuple
 
-from Xlib import XK
-
 from node.sharing.input.events import InputEvent, Stamp
 
 PAUSE_MAX_S: Final = 4.0
@@ -58,8 +56,7 @@ class Pauses:
 
     def note_applied(self, event: InputEvent, stamp: Stamp, now: float) -> None:
         """Note that the scheduled event has been applied."""
-        is_escape = event.kind == "k" and event.values[0] == XK.XK_Escape  # terminals time it in milliseconds
-        is_punctual = 0 <= now - self.due_at <= PUNCTUAL_S and not is_escape
+        is_punctual = 0 <= now - self.due_at <= PUNCTUAL_S and not event.is_escape
         mark = _Mark(event, stamp.time, self.due_at if is_punctual else now)
         if event.kind == "m":
             self._movement = mark
