@@ -18,7 +18,7 @@ import trio
 from node.tor.control import TorControl
 from node.tor.wire import TorEvent
 
-OWED_MAX: Final = 6
+OWED_MAX: Final = 4
 """How much of a guard's allowance may be in use when a publication starts. A third then remains even with one guard."""
 _QUIET: Final = 6
 """The pause after any service's introduction circuits, which its uploads follow, in the time that a circuit costs."""
