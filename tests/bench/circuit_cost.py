@@ -103,7 +103,7 @@ async def _visit(owner: Sequence[str], control: TorControl, browsers: Sequence[T
 async def measure_cost(folder: Path, layout: int, visits: Sequence[tuple[int, int]]) -> list[CostRow]:
     """Count the circuits of each visit."""
     rows, browsers = list[CostRow](), list[TorBrowser]()
-    async with distant_network(folder / "cost", layout, plan.RELAYS) as network, AsyncExitStack() as stack:
+    async with distant_network(folder / "cost", layout, plan.RELAYS, plan.TORRC) as network, AsyncExitStack() as stack:
         for number in range(max(guests for guests, _ in visits)):
             tor = await network.net.client(number)
             browsers.append(await stack.enter_async_context(tor_browser(folder / f"browser{number}", tor.socks)))

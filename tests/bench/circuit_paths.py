@@ -20,7 +20,6 @@ class CircuitPath:
 
     circuit: str
     """Its ID in the guest's tor."""
-    onion: str
     relays: frozenset[str]
 
 
@@ -50,5 +49,5 @@ async def paths_in_use(guest: TorControl, owner: TorControl) -> list[CircuitPath
     for circuit, onion, relays in near:
         if other := next((half for half in far if half[1] == onion and half[2][-1] == relays[-1]), None):
             far.remove(other)
-            paths.append(CircuitPath(circuit, onion, frozenset((*relays, *other[2]))))
+            paths.append(CircuitPath(circuit, frozenset((*relays, *other[2]))))
     return paths

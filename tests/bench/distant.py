@@ -1,8 +1,9 @@
 """The part of the link benchmark that runs on a distant Tor network (distant_plan.py).
 
-In each round, every product starts a new session on a still desktop of its own, and so do several echoes. After two
-minutes all guests type: first without stalls, and then with them. At the end, this version's circuit in use is frozen
-at a relay that a spare does not share, and then closed. A short run ends before the stalls, and compares with 0.4.0.
+Every product has its own pair of tors. In each round, it starts a new session on a still desktop of its own, and so do
+several echoes. After two minutes all guests type: first without stalls, and then with them. At the end, this version's
+circuit in use is frozen at a relay that a spare does not share, and then closed. A short run compares with 0.4.0. It
+waits for one minute, has no stalls, and freezes and closes only the browser's circuit.
 """
 
 import secrets
@@ -22,19 +23,19 @@ from typing import Final, NamedTuple
 import trio
 
 from node.runtime.nursery import run_concurrently
-from node.tor.control import TorControl, open_control
 from node.tor.interface import OnionService, SystemTor
 from node.tor.onion import Onion
 from node.tor.socks import DialFailedError, dial_onion
 from node.tor.supervisor import open_tor
 from tests.bench import distant_plan as plan
 from tests.bench.circuit_paths import CircuitPath, paths_in_use
-from tests.bench.distant_guests import THIS, Session, Sessions, Tors, lucid, novnc
+from tests.bench.distant_guests import THIS, Session, Sessions, Tors, lucid, novnc, start_tors
 from tests.bench.measure import table
 from tests.bench.remotes import Guest
 from tests.node.tor.distant_network import DistantNetwork, distant_network
 from tests.node.tor.echo import echo_at
 from tests.released.archives import check_out_program
+from tests.system.waiting import awaited
 
 ECHO: Final = "echo on one circuit"
 THIS_BY_CONNECT: Final = "Lucid, connect"
@@ -76,11 +77,11 @@ class _Typist:
         shown = guest.seen[-1].letter % len(LETTERS)
         self._letters = cycle(LETTERS[shown:] + LETTERS[:shown])
 
-    async def type(self, count: int, draw: Random) -> list[Key]:
+    async def type(self, presses: int, draw: Random) -> list[Key]:
         """Press keys, and return how long each, or a later one, took to appear."""
         guest, pressed = self._guest, list[tuple[float, int]]()
         read = len(guest.seen)
-        for _ in range(count):
+        for _ in range(presses):
             letter = next(self._letters)
             pressed.append((time.monotonic(), LETTERS.index(letter) + 1))
             await guest.press(letter)
@@ -104,28 +105,31 @@ class _Layout:
     seed: int
     length: plan.SessionLength
     network: DistantNetwork
-    tors: Tors
-    controls: tuple[TorControl, TorControl]
-    """Those of the guests' and the owners' tor."""
+    tors: dict[str, Tors]
     echo: Onion
     products: dict[str, Sessions]
     results: dict[str, DistantResult]
 
     async def round(self, number: int, *, is_short: bool) -> None:
         """Measure one new session of every product."""
-        for line in self.tors.guest_lines:
-            line.limit(plan.MBITS[number % len(plan.MBITS)])
-        sessions, typists = dict[str, Session](), dict[str, _Typist]()
-        async with AsyncExitStack() as stack:
-            for name, start in self.products.items():
-                print(f"  starting {name}", file=sys.stderr, flush=True)
-                sessions[name] = await stack.enter_async_context(start())
+        for tors in self.tors.values():
+            tors.guest_line.limit(plan.MBITS[number % len(plan.MBITS)])
+        sessions, typists, is_over = dict[str, Session](), dict[str, _Typist](), trio.Event()
+
+        async def stay(name: str, delay_s: float) -> None:
+            await trio.sleep(delay_s)
+            print(f"  starting {name}", file=sys.stderr, flush=True)
+            async with self.products[name]() as sessions[name]:
                 self.results[name].first_picture.append(sessions[name].first_picture_s)
-                if name == THIS_IN_BROWSER:  # this version's sessions come first
-                    settled = trio.current_time() + self.length.settling_s
-                    await trio.sleep(plan.HEAD_START_S if is_short else 0)
-            if is_short:
-                settled = trio.current_time() + plan.SHORT_SETTLING_S
+                await is_over.wait()
+
+        async with trio.open_nursery() as nursery, AsyncExitStack() as stack:
+            stack.callback(is_over.set)
+            names = [*self.products]
+            for turn, name in enumerate(reversed(names) if number % 2 else names):
+                nursery.start_soon(stay, name, turn * plan.STAGGER_S)
+            await awaited("first picture of every product", lambda: len(sessions) == len(names))
+            settled = trio.current_time() + (plan.SHORT_SETTLING_S if is_short else self.length.settling_s)
             await run_concurrently(*[self._time_echo] * ECHOES)
             await trio.sleep_until(settled)
             for name, session in sessions.items():
@@ -133,17 +137,16 @@ class _Layout:
             await trio.sleep(2)
             for name, keys in (await self._type(typists, self.length.calm_keys, number)).items():
                 self.results[name].calm += [key.took for key in keys]
-            if is_short:
-                return
-            await self._type_with_stalls(number, sessions, typists)
-            for name in (THIS_BY_CONNECT, THIS_IN_BROWSER):
-                await self._freeze(name, sessions, typists[name])
-                await self._close(name, sessions, typists[name])
+            if not is_short:
+                await self._type_with_stalls(number, typists)
+            for name in [THIS_IN_BROWSER] if is_short else [THIS_BY_CONNECT, THIS_IN_BROWSER]:
+                await self._freeze(name, typists[name])
+                await self._close(name, typists[name])
 
     async def _time_echo(self) -> None:
-        times = []
+        times, socks = [], self.tors[ECHO].guest.socks
         with suppress(DialFailedError):
-            async with await dial_onion(self.tors.guest.socks, self.echo, 80, secrets.token_hex()) as stream:
+            async with await dial_onion(socks, self.echo, 80, secrets.token_hex()) as stream:
                 for _ in range(5):
                     began = time.monotonic()
                     await stream.send_all(b".")
@@ -151,25 +154,20 @@ class _Layout:
                     times.append(time.monotonic() - began)
             self.results[ECHO].calm.append(statistics.median(times))
 
-    async def _type(self, typists: dict[str, _Typist], count: int, number: int) -> dict[str, list[Key]]:
+    async def _type(self, typists: dict[str, _Typist], presses: int, number: int) -> dict[str, list[Key]]:
         keys = dict[str, list[Key]]()
 
         async def type_one(name: str) -> None:
-            keys[name] = await typists[name].type(count, Random(f"{self.seed} {number} {name}"))
+            keys[name] = await typists[name].type(presses, Random(f"{self.seed} {number} {name}"))
 
         await run_concurrently(*(partial(type_one, name) for name in typists))
         return keys
 
-    async def _paths(self, sessions: dict[str, Session]) -> dict[str, list[CircuitPath]]:
-        """Return each session's circuits. Only this version's browser uses addresses other than its link's."""
-        names = {session.onion: name for name, session in sessions.items()}
-        paths = defaultdict[str, list[CircuitPath]](list)
-        for path in await paths_in_use(*self.controls):
-            paths[names.get(path.onion, THIS_IN_BROWSER)].append(path)
-        return paths
+    async def _paths(self, name: str) -> list[CircuitPath]:
+        return await paths_in_use(*self.tors[name].controls)
 
-    async def _type_with_stalls(self, number: int, sessions: dict[str, Session], typists: dict[str, _Typist]) -> None:
-        relays, paths = self.network.net.relays, await self._paths(sessions)
+    async def _type_with_stalls(self, number: int, typists: dict[str, _Typist]) -> None:
+        relays, paths = self.network.net.relays, {name: await self._paths(name) for name in typists}
         stalls, began = plan.stalls(self.seed, number, self.length.stalled_keys), time.monotonic()
 
         async def stall() -> None:
@@ -189,8 +187,8 @@ class _Layout:
                 key.took for key in keys if not any(at - key.took < key.at < at + seconds for at, seconds in spans)
             ]
 
-    async def _freeze(self, name: str, sessions: dict[str, Session], typist: _Typist) -> None:
-        if not (paths := (await self._paths(sessions))[name]):
+    async def _freeze(self, name: str, typist: _Typist) -> None:
+        if not (paths := await self._paths(name)):
             return
         first, *others = paths
         own = first.relays.difference(*(path.relays for path in others[:1]))
@@ -200,10 +198,31 @@ class _Layout:
             self.results[name].frozen.append((await typist.type(1, Random(0)))[0].took)
             await trio.sleep_until(ends)
 
-    async def _close(self, name: str, sessions: dict[str, Session], typist: _Typist) -> None:
-        if paths := (await self._paths(sessions))[name]:
-            await self.controls[0].close_circuit(paths[0].circuit)
+    async def _close(self, name: str, typist: _Typist) -> None:
+        if paths := await self._paths(name):
+            await self.tors[name].controls[0].close_circuit(paths[0].circuit)
             self.results[name].closed.append((await typist.type(1, Random(0)))[0].took)
+
+
+async def _start_products(
+    stack: AsyncExitStack, folder: Path, network: DistantNetwork, seed: int, *, is_short: bool
+) -> tuple[dict[str, Tors], dict[str, Sessions]]:
+    """Return the tors of the echo and of each product, and each product's factory of sessions."""
+    starts = {
+        THIS_BY_CONNECT: partial(lucid, program=THIS, in_browser=False),
+        THIS_IN_BROWSER: partial(lucid, program=THIS, in_browser=True),
+    }
+    if is_short:
+        for number, (name, commit, in_browser) in enumerate(plan.RELEASES):
+            program = check_out_program(commit, folder / f"release{number}")
+            starts[name] = partial(lucid, program=program, in_browser=in_browser)
+    else:
+        starts["noVNC"] = novnc
+    tors, products = {ECHO: await start_tors(stack, network, seed, 0)}, dict[str, Sessions]()
+    for number, (name, start) in enumerate(starts.items(), 1):
+        tors[name] = await start_tors(stack, network, seed, number)
+        products[name] = await start(stack, folder / str(number), tors[name])
+    return tors, products
 
 
 async def measure_distant(
@@ -214,22 +233,12 @@ async def measure_distant(
     for seed in layouts:
         own = folder / f"d{seed}"
         async with AsyncExitStack() as stack:
-            network = await stack.enter_async_context(distant_network(own, seed, plan.RELAYS))
-            tors = Tors(await network.net.client(0), await network.net.client(1), network.torrc)
-            controls = [await stack.enter_async_context(open_control(one.control)) for one in (tors.guest, tors.owner)]
-            tor = await stack.enter_async_context(open_tor(SystemTor(tors.owner.control, tors.owner.socks, True)))
+            network = await stack.enter_async_context(distant_network(own, seed, plan.RELAYS, plan.TORRC))
+            tors, products = await _start_products(stack, own, network, seed, is_short=is_short)
+            host = tors[ECHO].owner
+            tor = await stack.enter_async_context(open_tor(SystemTor(host.control, host.socks, private=True)))
             service = OnionService(secrets.token_bytes(32), {80: await stack.enter_async_context(echo_at(own / "e"))})
-            products = {
-                THIS_BY_CONNECT: await lucid(stack, own / "a", tors, THIS, in_browser=False),
-                THIS_IN_BROWSER: await lucid(stack, own / "b", tors, THIS, in_browser=True),
-            }
-            if is_short:
-                release = check_out_program("38064ca7", own / "release")
-                products["0.4.0, connect"] = await lucid(stack, own / "c", tors, release, in_browser=False)
-                products["0.4.0, browser"] = await lucid(stack, own / "d", tors, release, in_browser=True)
-            else:
-                products["noVNC"] = await novnc(stack, own / "n", tors)
-            layout = _Layout(seed, length, network, tors, tuple(controls), await tor.serve(service), products, results)
+            layout = _Layout(seed, length, network, tors, await tor.serve(service), products, results)
             for number in range(sessions):
                 await layout.round(number, is_short=is_short)
                 latest = {

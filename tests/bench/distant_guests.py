@@ -1,4 +1,4 @@
-"""The products of the distant benchmark. All owners use one tor, and all guests another."""
+"""The products of the distant benchmark. Each has one tor for its owner and one for its guest."""
 
 import json
 import os
@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,19 +16,23 @@ from typing import Any, Final
 
 import trio
 
-from node.sharing.links.link import read_link
+from node.runtime.nursery import bare_nursery
 from node.sharing.links.websocket_stream import WebSocketStream
 from node.testbed.tor_network import TorNode
+from node.tor.control import TorControl, open_control
 from node.tor.interface import OnionService, SystemTor
 from node.tor.supervisor import open_tor
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from tests.bench.browser_guest import PageGuest, TorBrowser, tor_browser
+from tests.bench.distant_plan import first_hops
 from tests.bench.line import SharedLine, listening_at
 from tests.bench.novnc import NOVNC, PAGE
 from tests.bench.remotes import SIZE, Guest
 from tests.bench.session import working
 from tests.bench.sharing import DecodingGuest
+from tests.node.tor.distance_proxy import PLACES
+from tests.node.tor.distant_network import DistantNetwork
 from tests.system.waiting import awaited, within
 from tests.websocket_client import websocket
 
@@ -37,25 +41,39 @@ THIS: Final = (sys.executable, "-P", "-m", "node")
 
 @dataclass(frozen=True, slots=True)
 class Tors:
-    """The two tors, and the torrc that marks their network as a private one."""
+    """A product's two tors, and the torrc that marks their network as a private one."""
 
     owner: TorNode
     guest: TorNode
     torrc: str
-    guest_lines: list[SharedLine] = field(default_factory=list)
+    guest_line: SharedLine
+    controls: tuple[TorControl, TorControl]
+    """Those of the guest's and the owner's tor."""
 
     async def guest_behind_line(self, stack: AsyncExitStack, socks: Path) -> TorNode:
-        """Return the guests' tor behind a link of its own, so that one product's traffic does not delay another's."""
-        self.guest_lines.append(SharedLine(partial(trio.open_unix_socket, self.guest.socks)))
-        await stack.enter_async_context(listening_at(socks, self.guest_lines[-1].serve))
+        """Return the guest's tor as it is reached through `guest_line`."""
+        await stack.enter_async_context(listening_at(socks, self.guest_line.serve))
         return SimpleNamespace(control=self.guest.control, socks=socks)
+
+
+async def start_tors(stack: AsyncExitStack, network: DistantNetwork, layout: int, product: int) -> Tors:
+    """Start the tors of the product with this number, at the same positions and first hops as every other's."""
+    nodes, controls = list[TorNode](), list[TorControl]()
+    for place, side in enumerate(("guest", "owner")):
+        nodes.append(await network.net.client(PLACES * product + place))
+        controls.append(await stack.enter_async_context(open_control(nodes[-1].control)))
+        guards, second_hops = (
+            ",".join(network.net.relays[number].fingerprint for number in hop) for hop in first_hops(layout, side)
+        )
+        await controls[-1].command(f"SETCONF EntryNodes={guards} HSLayer2Nodes={second_hops}")
+    guest, owner = nodes
+    return Tors(owner, guest, network.torrc, SharedLine(partial(trio.open_unix_socket, guest.socks)), tuple(controls))
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
     """A guest who has seen the first picture."""
 
-    onion: str
     first_picture_s: float
     watch: Callable[[], AbstractAsyncContextManager[Guest]]
     """Reads the guest's picture during a block. That costs CPU time, so it is not done while the session settles."""
@@ -75,22 +93,37 @@ async def make_home(program: Sequence[str], path: Path, tor: TorNode, torrc: str
 
 @asynccontextmanager
 async def running(command: Sequence[str], field: str) -> AsyncIterator[dict[str, Any]]:
-    """Run a command during the block. Yield its JSON results, merged, once they have a field."""
+    """Run a command during the block. Yield its JSON results, merged, once they have a field.
+
+    The block fails if the command exits. A guest would otherwise wait for a link that is gone, and report a timeout.
+    """
+    output, results = b"", {}
+
+    async def read() -> None:
+        nonlocal output
+        if not (more := await out.receive_some()):
+            raise RuntimeError(f"`{' '.join(command)}` exited: {output.decode()}")
+        output += more
+
+    async def watch() -> None:
+        while True:
+            await read()
+
     reading, writing = os.pipe()
     async with (
         trio.lowlevel.FdStream(reading) as out,
         child(command, stdout=writing, ending=signal.SIGTERM),
     ):
         os.close(writing)
-        output, results = b"", {}
         with within(lambda: f"`{' '.join(command)}` has printed no {field}: {output.decode()}", 300):
             while not results.get(field):
-                if not (more := await out.receive_some()):
-                    raise RuntimeError(f"`{' '.join(command)}` exited: {output.decode()}")
-                output += more
+                await read()
                 for line in output.split(b"\n")[:-1]:
                     results |= json.loads(line)
-        yield results
+        async with bare_nursery() as nursery:
+            nursery.start_soon(watch)
+            yield results
+            nursery.cancel_scope.cancel()
 
 
 def sharing(command: Sequence[str], display: str, *more: str) -> AbstractAsyncContextManager[dict[str, Any]]:
@@ -127,7 +160,7 @@ async def _by_connect(owner: Sequence[str], guest: Sequence[str], display: str) 
         async with connect as visit, trio.open_nursery() as nursery:
             nursery.start_soon(page.stay, visit["url"])
             await awaited("picture", lambda: page.seen)
-            yield Session(read_link(share["link"]).onion, page.seen[0].at - opened, partial(_same, page))
+            yield Session(page.seen[0].at - opened, partial(_same, page))
             nursery.cancel_scope.cancel()
 
 
@@ -140,26 +173,25 @@ async def _watching(browser: TorBrowser) -> AsyncIterator[Guest]:
 
 
 @asynccontextmanager
-async def _in_browser(browser: TorBrowser, url: str, onion: str, *, asks_consent: bool) -> AsyncIterator[Session]:
+async def _in_browser(browser: TorBrowser, url: str, *, asks_consent: bool) -> AsyncIterator[Session]:
     opened = time.monotonic()
     async with browser.visit(url, asks_consent=asks_consent) as guest:
         await awaited("picture", lambda: guest.seen)
-    yield Session(onion, guest.seen[0].at - opened, partial(_watching, browser))
+    yield Session(guest.seen[0].at - opened, partial(_watching, browser))
     await browser.page.show("about:blank")
 
 
 @asynccontextmanager
 async def _by_browser(owner: Sequence[str], browser: TorBrowser, display: str) -> AsyncIterator[Session]:
-    async with sharing(owner, display) as share:
-        async with _in_browser(browser, share["link"], read_link(share["link"]).onion, asks_consent=True) as session:
-            yield session
+    async with sharing(owner, display) as share, _in_browser(browser, share["link"], asks_consent=True) as session:
+        yield session
 
 
 @asynccontextmanager
 async def _by_novnc(tors: Tors, browser: TorBrowser, port: int) -> AsyncIterator[Session]:
     async with open_tor(SystemTor(tors.owner.control, tors.owner.socks, private=True)) as tor:
         onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: ("127.0.0.1", port)}))
-        async with _in_browser(browser, f"http://{onion}.onion/{PAGE}", onion, asks_consent=False) as session:
+        async with _in_browser(browser, f"http://{onion}.onion/{PAGE}", asks_consent=False) as session:
             yield session
 
 

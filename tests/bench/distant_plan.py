@@ -13,14 +13,24 @@ from typing import Final, NamedTuple
 LAYOUTS: Final = (1, 2, 3)
 """The seeds of the maps."""
 RELAYS: Final = 20
+TORRC: Final = "CircuitBuildTimeout 5\n"
+"""Makes each tor start like one that has been used before. A new one assumes 60 s until it has timed 100 circuits.
+
+An owner's tor drops an introduction if two circuits to the rendezvous point exceed its own timeout. The guest's tor is
+not told, and tries again after three times its timeout. For a new tor that is 181 s, and Firefox has given up by then.
+
+Source: tor, can_relaunch_service_rendezvous_point and circuit_expire_building.
+"""
 SESSIONS: Final = 7
 """The sessions of each product on each layout."""
 MBITS: Final = (4, 1)
 """The rates of each guest's link, which alternate between sessions."""
 SHORT_SETTLING_S: Final = 60.0
-"""The time before the first key with `--short`, counted from the last product's first picture."""
-HEAD_START_S: Final = 25.0
-"""The time for this version's temporary addresses, before 0.4.0 uses up the circuit budget of their common tor."""
+"""The time before the first key with `--short`."""
+RELEASES: Final = (("0.4.0, connect", "38064ca7", False), ("0.4.0, browser", "38064ca7", True))
+"""The products that `--short` compares with: a name, a commit, and whether the guest uses a browser."""
+STAGGER_S: Final = 3.0
+"""The time between the starts of a round's sessions, which would otherwise compete for the CPU."""
 STALL_EVERY_S: Final = 240.0
 STALL_S: Final = (1.0, 7.0)
 """Each relay stalls at random, with this mean interval and this range of lengths. A circuit of six relays is then
@@ -48,6 +58,15 @@ class Stall(NamedTuple):
     at: float
     seconds: float
     relay: int
+
+
+def first_hops(layout: int, side: str) -> tuple[list[int], list[int]]:
+    """Return the two guards and the four second hops of all guests, or of all owners.
+
+    A tor keeps these for all its circuits, so a product that drew its own would win or lose by luck.
+    """
+    relays = Random(f"hops {layout} {side}").sample(range(RELAYS), 6)
+    return relays[:2], relays[2:]
 
 
 def stalls(layout: int, session: int, duration_s: float) -> list[Stall]:

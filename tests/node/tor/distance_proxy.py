@@ -26,6 +26,9 @@ EUROPE, US_EAST, US_WEST, ASIA = (0, 0), (-45, 0), (-78, 5), (60, 75)
 """Points on a map whose distances are one-way delays in milliseconds."""
 REGIONS: Final = {2: US_EAST, 3: US_WEST, 4: ASIA, 10: US_EAST, 11: US_EAST, 12: US_WEST}
 """The machines outside Europe, by the last byte of their address: three of 8 relays, or six of 20."""
+CLIENTS: Final = range(100, 200)
+PLACES: Final = 10
+"""The last bytes of the network's own clients. Those whose numbers are PLACES apart have the same position."""
 SPREAD_MS: Final = 9
 QUEUE_MS: Final = 4
 MBIT: Final = 20
@@ -40,6 +43,7 @@ def delay_s(seed: int, *addresses: str) -> float:
     points = []
     for address in addresses:
         host = int(address.rpartition(".")[2])
+        host = CLIENTS[host % PLACES] if host in CLIENTS else host
         draw = Random(f"{seed} {host}")
         points.append([draw.gauss(centre, SPREAD_MS) for centre in REGIONS.get(host, EUROPE)])
     return (math.dist(*points) + QUEUE_MS) / 1000

@@ -39,8 +39,10 @@ class DistantNetwork:
 
 
 @asynccontextmanager
-async def distant_network(folder: Path, seed: int, relays: int = PUBLIC.relays) -> AsyncIterator[DistantNetwork]:
-    """Run the network. The seed fixes the map, but not tor's choice of relays."""
+async def distant_network(
+    folder: Path, seed: int, relays: int = PUBLIC.relays, node_torrc: str = ""
+) -> AsyncIterator[DistantNetwork]:
+    """Run the network, with more lines for its own tors. The seed fixes the map, but not tor's choice of relays."""
     ours, theirs = socket.socketpair()
     command = [sys.executable, "-P", str(Path(__file__).with_name("distance_proxy.py")), str(seed)]
     async with (
@@ -49,6 +51,6 @@ async def distant_network(folder: Path, seed: int, relays: int = PUBLIC.relays) 
     ):
         theirs.close()
         torrc = f"HTTPSProxy 127.0.0.1:{int(await proxy.receive_some())}\nHTTPSProxyAuthenticator {{address}}:\n"
-        profile = replace(PUBLIC, relays=relays, node_torrc=torrc)
+        profile = replace(PUBLIC, relays=relays, node_torrc=torrc + node_torrc)
         async with tor_network(folder, lead_s=max(15, relays), profile=profile) as net:
             yield DistantNetwork(net, torrc, proxy)
