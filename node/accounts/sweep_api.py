@@ -87,7 +87,7 @@ class SweepApi:
         await outbox.want(key, order, self._now(), value)
         status = await outbox.reach(key, IN_BLOCK)
         if status.state is CallState.FAILED:
-            raise UnavailableError(f"the chain rejected a transfer from 0x{outbox.address.hex()}: try again")
+            raise UnavailableError(f"a transfer from 0x{outbox.address.hex()} was not confirmed: try again")
         return status.block
 
 

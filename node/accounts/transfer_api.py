@@ -19,6 +19,10 @@ from node.text.amounts import format_coins
 
 COINS: Final = "coins"
 """The key prefix of transfers in the outbox, the account's durable transaction queue. The caller chooses the rest."""
+OUTCOME_UNKNOWN: Final = (
+    "the transfer may have been made, because this node skipped the blocks of that time for a checkpoint: "
+    "ask the recipient whether it arrived before you make a new one"
+)
 
 
 class TransferApi:
@@ -60,6 +64,8 @@ class TransferApi:
                 )
             await self._outbox.want(key, order, self._now(), value)
         status = await self._outbox.reach(key, IN_BLOCK)
+        if status.is_unknown:
+            raise UnavailableError(OUTCOME_UNKNOWN)
         if status.state is CallState.FAILED:
             raise UnavailableError("the chain rejected the transfer: nothing was sent")
         return {"from": self._outbox.address.hex(), "to": to.hex(), "amount": str(amount), "block": status.block}

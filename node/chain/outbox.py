@@ -36,6 +36,8 @@ from node.store import ABSENT, Delete, Key, Put, Store
 
 TRIES: Final = 8
 """Attempts for a call that reverts. It may have been included before a call that it depends on."""
+_UNKNOWN_PAYLOAD: Final = bytes(32)
+"""Stored in place of the final payload's hash if the outcome of a transfer cannot be known."""
 _KINDS: Final = (OPEN, HEAD, COMMIT, CLOSE)
 _NAME: Final = struct.Struct(">BQ")
 """Kind and number. Big-endian, so that the order of the bytes is the order of the calls."""
@@ -64,6 +66,8 @@ class CallStatus(NamedTuple):
     block: int | None = None
     time: int | None = None
     """That block's timestamp, in seconds."""
+    is_unknown: bool = False
+    """Whether a FAILED transfer was only given up, and may be in a block that this node does not have."""
 
 
 class FinalCall(NamedTuple):
@@ -231,7 +235,7 @@ class Outbox:
     def _set_final(self, key: Key, call: WantedCall, time: int | None = None) -> None:
         final = FinalCall(call.ok, call.block, time)
         if not is_of_session(key):
-            self._set(key, _final_status(final))
+            self._set(key, _final_status(final)._replace(is_unknown=call.name == _UNKNOWN_PAYLOAD))
             return
         self._final.add(key, final)
         known = self._statuses.get(key[0], {})
@@ -305,9 +309,9 @@ class Outbox:
                             "the transfer may be in blocks that this node does not have, so it will not be sent again"
                         )
                         self._log.warning(
-                            "transfer.unknown", reason=reason, mend="check the balance with `lucid-node status`"
+                            "transfer.unknown", reason=reason, mend="ask the recipient whether it arrived"
                         )
-                        await self._end(key, replace(call, name=head, block=final))
+                        await self._end(key, replace(call, name=_UNKNOWN_PAYLOAD, block=final))
                         continue
                     await self._save(key, _unsigned(call))
                 await self._send_next(key)

@@ -15,8 +15,9 @@ from typing import Final
 
 import trio
 
+from node.accounts.transfer_api import OUTCOME_UNKNOWN
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
-from node.exits import DONE
+from node.exits import DONE, UnavailableError
 from node.testbed.cli_runner import command
 from tests.system.homes import Homes, Reply
 from tests.system.waiting import within
@@ -47,7 +48,7 @@ class Transfer:
     sender: int
     asked: Reply
     is_remembered: bool = True
-    """Whether the sender still has the disk on which the transfer was recorded."""
+    """Whether the sender still has the disk on which the transfer was recorded, and the blocks of that time."""
 
 
 class Guarantees:
@@ -141,7 +142,18 @@ class Guarantees:
             async with trio.open_nursery() as nursery:
                 for one in self.transfers:
                     if one.is_remembered:
-                        nursery.start_soon(self._asked, one.sender, "send_coins", one.asked)
+                        nursery.start_soon(self._retry_transfer, one)
+
+    async def _retry_transfer(self, transfer: Transfer) -> None:
+        try:
+            await self._asked(transfer.sender, "send_coins", transfer.asked)
+        except UnavailableError as error:
+            if str(error) != OUTCOME_UNKNOWN:
+                raise
+            log = (self.homes.path(transfer.sender) / "log").read_text()
+            assert "checkpoint.installed" in log, f"node {transfer.sender} gave up a transfer without skipping blocks"
+            self._report(f"node {transfer.sender} says that it cannot know the outcome of a transfer")
+            transfer.is_remembered = False
 
     async def _verified(self) -> list[str]:
         broken, left = list[str](), self.sealed[::-1]

@@ -5,6 +5,7 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ import trio
 from consensus.encoding import encode
 from consensus.ids import Address, Millis
 from consensus.records import pack, to_value
+from node.accounts.transfer_api import COINS, TransferApi
 from node.chain.contract_calls import (
     HeadAnchoredLog,
     SessionClosedLog,
@@ -29,6 +31,7 @@ from node.chain.mempool import DuplicateTransactionError, Mempool
 from node.chain.outbox import TRIES, CallState, CallStatus, FinalCalls, Outbox
 from node.chain.outbox_rows import WantedCall, read_wanted
 from node.ethereum.secp256k1 import address_of
+from node.exits import UnavailableError
 from node.runtime.log import EventLog
 from node.store import Delete, Put
 from node.testbed.doubles.memory_store import MemoryStore
@@ -196,6 +199,23 @@ async def test_transfer_gets_new_nonce_only_when_finally_not_included(is_whole, 
     chain.block()
     await box.settle()
     assert (box.status(("coins",)).state, chain.evm.at(chain.head).balance(PAYEE)) == (state, 7 * is_whole)
+
+
+async def test_transfer_in_a_skipped_block_is_never_reported_as_unsent() -> None:
+    chain, store = Branches(), MemoryStore()
+    box = outbox(store, chain)
+    await box.want((COINS, b"name"), pay(PAYEE), Millis(1), 7)
+    chain.block()
+    chain.finalise()
+    assert chain.evm.at(chain.head).balance(PAYEE) == 7
+    chain.is_whole, chain._locate = False, lambda _transaction: None
+    await box.settle()
+    restarted = outbox(store, chain)
+    await restarted.load()
+    request = SimpleNamespace(args={"to": PAYEE.hex(), "amount": "7", "name": b"name".hex()})
+    for sender in (box, restarted):
+        with pytest.raises(UnavailableError, match="may have been made"):
+            await TransferApi(chain, sender, lambda: Millis(2))._send(request)
 
 
 async def test_entire_balance_can_be_sent() -> None:
