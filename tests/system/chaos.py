@@ -43,6 +43,7 @@ from node.backup.storage.vaults import OpenedSeries
 from node.backup_destinations.repository import SnapshotSeries
 from node.exits import DONE, UNAVAILABLE
 from node.home.data_directory import Home
+from node.home.trial_restore import answer_trial
 from node.network_spec.parameters import DEFAULT_RULES
 from node.objectstore.backends import DirectoryObjectStore
 from node.testbed.cli_runner import command
@@ -277,6 +278,7 @@ class Chaos:
         await trio.to_thread.run_sync(
             restore, home, opened, store, opened.series.list_snapshots(store)[-1], lambda *_: None
         )
+        answer_trial(home.backups, replaces_original=True)  # by design, a trial would erase no replicas
         home.log.symlink_to(log)
         await self._start(number)
 
