@@ -223,29 +223,31 @@ async def _shadow(folder: Path, size: Size) -> AsyncIterator[Host]:
 
 XPRA: Final = str(Path(__file__).parents[2] / ".run" / "xpra" / "env" / "bin" / "xpra")
 """Where `./lucid bench session` installs conda-forge's build, if micromamba is available."""
-XPRA_TUNING: Final = ()
 
 
 @asynccontextmanager
-async def _xpra(folder: Path, size: Size) -> AsyncIterator[Host]:
+async def _xpra(mbit: float, folder: Path, size: Size) -> AsyncIterator[Host]:
     port = free_port()
     own = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}"]
-    quiet = [
+    # xpra's docs/Network/README.md advises a bandwidth limit where it misjudges a link, and its docs/Usage/Encodings.md
+    # advises leaving the encoding to xpra. Without the limit, it falls seconds behind a scrolling page.
+    options = [
+        f"--bandwidth-limit={round(750 * mbit)}Kbps",
+        f"--socket-dirs={folder}",
         "--mmap=no",
         "--opengl=no",
         "--mdns=no",
         "--notifications=no",
         "--pulseaudio=no",
-        "--speaker=off",
+        "--audio=no",
         "--printing=no",
         "--webcam=no",
         "--splash=no",
-        *XPRA_TUNING,
     ]
     async with virtual_display(*size) as display:
         command = [*own, XPRA, "shadow", display, f"--bind-tcp=127.0.0.1:{port}", "--daemon=no", "--html=off"]
-        command += ["--tray=no", f"--socket-dir={folder}", *quiet]
-        viewer = [*own, XPRA, "attach", "tcp://127.0.0.1:PORT/", "--tray=no", *quiet]
+        command += ["--tray=no", f"--socket-dir={folder}", *options]
+        viewer = [*own, XPRA, "attach", "tcp://127.0.0.1:PORT/", "--tray=no", *options]
         async with _server(command, viewer, display, folder, port, size) as host:
             yield host
 
@@ -343,9 +345,11 @@ def share_x_cookie(folder: Path) -> None:
     os.environ["XAUTHORITY"] = str(folder / "keys")
 
 
-PEERS: Final = (
-    Remote("xrdp", ("xrdp", "Xorg", FREERDP, "openssl"), _xrdp),
-    Remote("xpra", (XPRA,), _xpra),
-    Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), _tigervnc),
-    Remote("FreeRDP's shadow", (SHADOW_SERVER, FREERDP), _shadow),
-)
+def peers(mbit: float) -> list[Remote]:
+    """Return the products with a viewer of their own, configured for a link of this rate."""
+    return [
+        Remote("xrdp", ("xrdp", "Xorg", FREERDP, "openssl"), _xrdp),
+        Remote("xpra", (XPRA,), partial(_xpra, mbit)),
+        Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), _tigervnc),
+        Remote("FreeRDP's shadow", (SHADOW_SERVER, FREERDP), _shadow),
+    ]

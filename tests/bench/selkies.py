@@ -10,6 +10,9 @@ from tests.bench.remotes import SIZE, serving
 from tests.reservations import free_port
 
 SELKIES: Final = str(Path(sys.prefix, "selkies", "bin", "selkies"))
+# Without WebCodecs, Selkies sends JPEG (its docs/components/web-client.md), and its congestion control steers only
+# video. For a stream that lags, its docs/faq.md advises a bit rate within the link's. Scrolling text fits 4 Mbit/s only
+# at the lowest frame rate, with a quality of at most 3, and without repainting at a high quality.
 _OPTIONS: Final = (
     "--enable-basic-auth=false",
     f"--manual-width={SIZE[0]}",  # otherwise the page scales every frame to twice its size
@@ -19,7 +22,7 @@ _OPTIONS: Final = (
     "--gamepad-enabled=false",
     "--enable-clipboard=false",
     "--encoder=jpeg",
-    "--jpeg-quality=5",
+    "--jpeg-quality=3",
     "--framerate=8",
     "--use-paint-over-quality=false",
 )

@@ -33,7 +33,6 @@ from tests.bench.measure import table
 from tests.bench.novnc import NOVNC
 from tests.bench.remotes import (
     NOTHING,
-    PEERS,
     SIZE,
     Guest,
     Host,
@@ -41,6 +40,7 @@ from tests.bench.remotes import (
     ScreenGuest,
     Size,
     count_pictures,
+    peers,
     save_screen,
     share_x_cookie,
 )
@@ -60,7 +60,6 @@ OWN_S, SETTLE_S, LAST_S, FIRST_S = 2.0, 1.0, 4.0, 30.0
 IDLE_SETTLE_S, IDLE_S = 3.0, 8.0
 """The idle cost is small, so it is measured for longer, and only after the work of a new connection is over."""
 Lines = Callable[[Callable[[], Awaitable[Any]]], AbstractAsyncContextManager[Line]]
-REMOTES: Final = (LUCID, RELEASE, *PEERS, NOVNC)
 SMALLEST: Final = {"rtts": (300,)}
 
 
@@ -335,7 +334,7 @@ def main(
 ) -> None:
     """Measure and print all products, or those whose name starts with an entry of `only` or `products`."""
     only = [*only, *products]
-    offered = (*REMOTES, *OLDER_RELEASES) if only else REMOTES
+    offered = (LUCID, RELEASE, *peers(mbit or MBIT), NOVNC, *(OLDER_RELEASES if only else ()))
     names = [remote.name.lower() for remote in offered]
     if unknown := [prefix for prefix in only if not any(name.startswith(prefix.lower()) for name in names)]:
         sys.exit(f"there is no product {unknown[0]}: choose from {', '.join(names)}")
