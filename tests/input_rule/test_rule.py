@@ -39,6 +39,13 @@ def test_delay_of_a_few_seconds_loses_nothing(script, seed):
     assert scenario.play() == [], scenario.history
 
 
+def test_guest_who_keeps_pasting_does_not_fall_ever_further_behind(script):
+    scenario = Scenario(script, 0, [], is_ordinary=True)
+    assert scenario.play() == []
+    made_at = {action[:2]: action.at for action in scenario.guests[0].runs[0].actions}
+    assert max(effect.at - made_at[effect[:2]] for effect in scenario.machine.effects) < 7
+
+
 def test_two_later_copies_do_not_change_what_a_waiting_paste_means(script):
     assert Scenario(script, 26, ["reconnection"], is_ordinary=True).play() == []
 

@@ -27,6 +27,10 @@ UNSEEN_SHARE: Final = 0.97
 """The part of a pause that is kept, so that even input without a break catches up."""
 SEEN_SHARE: Final = 0.9
 """The same if the guest's picture already showed the earlier input. A guest who waits for it only repeats the delay."""
+PASTE_WAIT_S: Final = 1.5
+"""What a paste can cost without a stall: the viewer first waits for the report of a copy, or for an upload."""
+BACKLOG_S: Final = 2.0
+"""Once such waits add up to this, pauses are shortened further, or a guest who keeps pasting would fall ever behind."""
 
 
 class _Mark(NamedTuple):
@@ -45,19 +49,26 @@ class Pauses:
         self._movement: _Mark | None = None
         self._has_settled = True
         self._was_busy = False
+        self._backlog_s = 0.0
+        """The part of the present delay that pastes have caused."""
 
     def schedule(self, event: InputEvent, stamp: Stamp, *, is_held: bool, keeps_rest: bool) -> None:
         """Set `due_at`. `is_held` says that the guest holds a button down."""
         self.due_at = stamp.arrived_at
         for mark, longest in ((self._action, PAUSE_MAX_S), (self._movement, REST_S * keeps_rest)):
             if mark:
-                pause = stamp.time - mark.made_at if is_held else min(_kept(mark, event, stamp), longest)
+                kept = _kept(mark, event, stamp, is_hurried=self._backlog_s > BACKLOG_S)
+                pause = stamp.time - mark.made_at if is_held else min(kept, longest)
                 self.due_at = max(self.due_at, mark.applied_at + pause)
 
     def note_applied(self, event: InputEvent, stamp: Stamp, now: float) -> None:
         """Note that the scheduled event has been applied."""
         is_punctual = 0 <= now - self.due_at <= PUNCTUAL_S and not event.is_escape
         mark = _Mark(event, stamp.time, self.due_at if is_punctual else now)
+        if last := self._movement or self._action:
+            added_s = (mark.applied_at - last.applied_at) - (mark.made_at - last.made_at)
+            is_paste = event.is_paste_key or event.kind in {"p", "u"}
+            self._backlog_s = max(0.0, self._backlog_s + min(added_s, PASTE_WAIT_S * is_paste))
         if event.kind == "m":
             self._movement = mark
         else:
@@ -83,7 +94,7 @@ class Pauses:
         )
 
 
-def _kept(mark: _Mark, event: InputEvent, stamp: Stamp) -> float:
+def _kept(mark: _Mark, event: InputEvent, stamp: Stamp, *, is_hurried: bool) -> float:
     """Return the part of the interval between two events that can carry meaning."""
     interval, is_seen = stamp.time - mark.made_at, stamp.seen_at > mark.applied_at
     if mark.event.is_typing and event.is_typing and (is_seen or interval < TYPING_S):
@@ -91,4 +102,6 @@ def _kept(mark: _Mark, event: InputEvent, stamp: Stamp) -> float:
     is_flight = mark.event.kind == event.kind == "m" and dist(mark.event.values, event.values) > NEAR_PIXELS
     if is_flight and interval < FLIGHT_S:
         return 0.0
+    if is_hurried and not mark.event.is_escape:
+        return max(interval * SEEN_SHARE - JITTER_S, interval / 2)
     return interval * (SEEN_SHARE if is_seen else UNSEEN_SHARE)
