@@ -18,7 +18,10 @@ from node.net.host import TABLES
 from node.store.redo import LOGGED
 
 ROOT = Path(__file__).parent.parent
-PAGES = ("docs/internals/formats.md", "docs/reference/python.md", "tests/vectors/README.md")
+FOLDER = ROOT / "docs/internals/formats"
+PARTS = ["docs/internals/formats.md", *sorted(f"docs/internals/formats/{page.name}" for page in FOLDER.iterdir())]
+SPECIFICATION = "\n".join((ROOT / name).read_text() for name in PARTS)
+PAGES = (*PARTS, "docs/reference/python.md", "tests/vectors/README.md")
 
 
 def number(value: int) -> str:
@@ -100,7 +103,7 @@ def enumeration(kind: type[IntEnum]) -> str:
 def shown() -> list[str]:
     """Return the page's records and enumerations, one per line and without remarks."""
     blocks = []
-    for block in re.findall(r"```record\n(.*?)```", (ROOT / "docs/internals/formats.md").read_text(), re.S):
+    for block in re.findall(r"```record\n(.*?)```", SPECIFICATION, re.S):
         lines = [re.sub(r"(?<=\S)  .*", "", line).strip() for line in block.splitlines() if line]
         text = ", ".join(lines).replace("{, ", "{").replace(", }", "}")
         blocks += re.findall(r"\w+ \d+ \{.*?\}|\w+ = \d+ \w+(?:, \d+ \w+)*", text)
@@ -119,12 +122,12 @@ def test_page_names_golden_vectors_of_each_format() -> None:
     folder = ROOT / "tests" / "vectors"
     ours = {path.name for path in folder.iterdir() if re.search(r"_v\d+(\.json)?$", path.name)}
     assert len(ours) > 30
-    page = (ROOT / "docs/internals/formats.md").read_text()
+    page = SPECIFICATION
     assert [name for name in sorted(ours) if name.removesuffix(".json") not in page] == []
 
 
 def test_page_lists_every_store_table() -> None:
-    page = (ROOT / "docs/internals/formats.md").read_text()
+    page = SPECIFICATION
     section = page.partition("## Store")[2].partition("## Session index")[0]
     tables = {*re.findall(r"`(\w+)`", " ".join(re.findall(r"^\| (.+?) \|", section, re.M)))}
     assert {*LOGGED, *TABLES} <= tables

@@ -28,7 +28,7 @@ from tests.system.waiting import awaited
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
-COMMANDS = recipe("docs/guide/06-unattended-access.md", "A Windows PC, a Mac or a server", __file__)
+COMMANDS = recipe("docs/reference/access/targets.md", "A Windows PC, a Mac or a server", __file__)
 RDP, VNC, SSH = ["\n".join(COMMANDS[:2]), COMMANDS[2]], COMMANDS[3:5], COMMANDS[5:]
 SECRET = "Xq7-pass"
 SHORTCUTS = (["k", "Return", "ca"], ["k", "Control_R", ""], ["k", "d", "m"], ["k", "F8", ""], ["k", "F4", "a"])

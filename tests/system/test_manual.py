@@ -77,6 +77,7 @@ PREREQUISITES: Final = {
     "docs/guide/08-network.md": Prerequisites((("alice", INIT),)),
     "docs/guide/09-volunteer.md": Prerequisites(network=True),
     "docs/guide/12-troubleshoot.md": Prerequisites((("", INIT),)),
+    "docs/reference/access.md": Prerequisites((("", INIT),)),
     "docs/reference/admin-log.md": Prerequisites((("", INIT), ("", RECORD))),
     "docs/reference/alerts.md": Prerequisites(
         (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
@@ -92,6 +93,7 @@ PREREQUISITES: Final = {
     "docs/reference/sharing.md": Prerequisites(
         (("owner", JOIN), ("guest", JOIN), ("owner", RUN), ("guest", RUN)), display=True, network=True
     ),
+    "docs/reference/sharing/policies.md": Prerequisites((("owner", INIT),)),
     "docs/reference/simulations.md": Prerequisites(
         (("", "lucid-netsim run bootstrap --nodes 10 --minutes 15 --out report"),)
     ),

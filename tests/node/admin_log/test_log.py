@@ -60,7 +60,7 @@ def rehashed(lines: list[bytes]) -> list[bytes]:
 
 def test_the_example_in_the_format_specification_is_what_is_written() -> None:
     line = encode_entry(chain(event("release", reason="Fall 17 ist erledigt ✓"), 1_798_031_258_000, None, KEY))
-    assert line.decode() in (Path(__file__).parents[3] / "docs/internals/formats.md").read_text()
+    assert line.decode() in (Path(__file__).parents[3] / "docs/internals/formats/storage.md").read_text()
     assert verify_lines([line]).signer == KEY.public.hex()
 
 

@@ -32,7 +32,7 @@ def test_an_event_is_a_sentence(kind: str, fields: dict[str, object], sentence: 
 
 
 def test_every_documented_kind_has_a_sentence() -> None:
-    section = (ROOT / "docs/internals/formats.md").read_text().partition("## Audit trail")[2].partition("\n## ")[0]
+    section = (ROOT / "docs/internals/formats/recordings.md").read_text().partition("## Audit trail")[2]
     listed = re.findall(r"^- (`\w+`(?:, `\w+`)*)", section, re.MULTILINE)
     assert {"key", "refused"} < set(re.findall(r"\w+", " ".join(listed))) <= {kind for kind, _, _ in SENTENCES}
 
