@@ -6,6 +6,7 @@ The web UI's script for tiles is built here too, because it shares their sources
 import json
 import re
 import subprocess
+import tempfile
 from base64 import b64encode
 from hashlib import sha256
 from typing import Final
@@ -39,6 +40,14 @@ def bundle_script(entry: str, *options: str) -> str:
     return bundle(entry, "--format=iife", "--target=es2022", f"--define:RECORDS={json.dumps(records)}", *options)
 
 
+def define_colours() -> str:
+    """Return the option that gives a script the assembled video/colours.wat."""
+    with tempfile.NamedTemporaryFile() as module:  # the assembler would encode its stdout as text
+        assembler = LIBRARIES / "wabt" / "bin" / "wat2wasm"
+        subprocess.run([NODE, assembler, SOURCES / "video" / "colours.wat", "-o", module.name], check=True)
+        return f"--define:COLOURS_WASM={[*module.read()]}"
+
+
 def build_web_tiles() -> str:
     """Return the script that draws tiles in the web UI's player and live view."""
     banner = "--banner:js=// Built from node/sharing/page/src/web by `./lucid page`."
@@ -52,7 +61,7 @@ def build_viewer() -> str:
         "early": bundle("link/early.ts", "--format=iife"),
         "script": bundle_script("main.ts"),
         # Without `fetch`, tinyh264 decodes its embedded module itself, which the content security policy allows.
-        "worker": bundle_script("video/worker.ts", "--define:fetch=undefined"),
+        "worker": bundle_script("video/worker.ts", "--define:fetch=undefined", define_colours()),
     }
     if any(re.search(r"</(script|style)|<!--", text, re.IGNORECASE) for text in parts.values()):
         raise ValueError("a style or a script that would end its own element")

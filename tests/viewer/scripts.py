@@ -7,7 +7,7 @@ from tests.page.build import NODE
 from tests.viewer.build import bundle
 
 
-def run(module, script):
-    """Return the JSON that `script` prints. The module's exports are in `viewer`."""
-    source = f"{bundle(module, '--format=iife', '--global-name=viewer')}\n{script}"
+def run(module, script, *options):
+    """Return the JSON that `script` prints. The module's exports are in `viewer`. `options` are esbuild's."""
+    source = f"{bundle(module, '--format=iife', '--global-name=viewer', *options)}\n{script}"
     return json.loads(subprocess.run([NODE], input=source, check=True, stdout=subprocess.PIPE, text=True).stdout)

@@ -1,32 +1,33 @@
-"""A reused buffer ends up as a new one would, whichever earlier picture it holds."""
+"""The conversion with SIMD gives the colours of the one in JavaScript, which is used where SIMD is missing."""
 
 import pytest
 
+from tests.viewer.build import define_colours
 from tests.viewer.scripts import run
 
 pytestmark = pytest.mark.component
 
 COMPARE = """
-const [coded, size] = [{ width: 32, height: 64 }, { width: 30, height: 52 }]
-const planes = new Uint8Array(1.5 * 32 * 64).fill(100)
-const converter = new viewer.Converter(coded, size)
-const buffers = [1, 3, 7].map((every) => ({ every, held: -1, pixels: new Int32Array(30 * 52) }))
-const wrong = []
-for (let number = 1; number <= planes.length; number++) {
-  planes[(number * 385) % planes.length] += 50 // each byte once
-  const { pixels, held } = buffers.findLast(({ every }) => number % every === 0)
-  const fresh = new Int32Array(pixels.length)
-  new viewer.Converter(coded, size).convert(planes, number, fresh, -1)
-  converter.convert(planes, number, pixels, held)
-  buffers.find((buffer) => buffer.pixels === pixels).held = number
-  if (pixels.some((pixel, at) => pixel !== fresh[at] || !pixel)) wrong.push(number)
+const simd = viewer.chooseConversion()
+WebAssembly.validate = () => false
+const plain = viewer.chooseConversion()
+let seed = 1
+const random = () => (seed = (seed * 48271) % 2147483647) & 255
+function largestError(codedWidth, codedHeight, width, height, chroma) {
+  const lumaSize = codedWidth * codedHeight
+  const planes = Uint8Array.from({ length: 1.5 * lumaSize }, (_, at) => (at < lumaSize ? random() : chroma()))
+  const [one, other] = [simd, plain].map((convert) => {
+    const pixels = new Int32Array(width * height)
+    convert(planes, codedWidth, codedHeight, pixels, width, height)
+    return new Uint8Array(pixels.buffer)
+  })
+  return one.reduce((largest, value, at) => Math.max(largest, Math.abs(value - other[at])), 0)
 }
-const untouched = new Int32Array(30 * 52)
-planes[17 * 32]++
-converter.convert(planes, planes.length + 1, untouched, planes.length)
-console.log(JSON.stringify([wrong, untouched.findIndex(Boolean) / 30, (untouched.findLastIndex(Boolean) + 1) / 30]))
+const grey = () => 128
+const errors = [largestError(64, 64, 50, 52, grey), largestError(512, 512, 506, 512, random)]
+console.log(JSON.stringify([simd !== plain, ...errors, largestError(16, 16, 16, 2, grey)]))
 """
 
 
-def test_only_changed_bands_are_converted():
-    assert run("video/colours.ts", COMPARE) == [[], 16, 32]
+def test_greys_are_exact_and_colours_differ_by_one_at_most():
+    assert run("video/simd-colours.ts", COMPARE, define_colours()) == [True, 0, 1, 0]

@@ -22,7 +22,7 @@ function open(worker: Worker, { description, width, height }: Segment, output: D
       height,
       time: result.time,
       draw: (context, x, y) => context.putImageData(image, x, y),
-      close: () => post(result, [result.pixels]),
+      close: () => post({ type: "recycle", pixels: result.pixels }, [result.pixels]),
     })
   }
   post({ type: "segment", segment, description, width, height })

@@ -2,11 +2,13 @@
 import load, { type TinyH264 } from "tinyh264/es/TinyH264.js"
 import { type Bytes, join, viewOf } from "../bytes.ts"
 import { isSei, unitsOf } from "../mp4.ts"
-import { Converter } from "./colours.ts"
+import { chooseConversion } from "./simd-colours.ts"
 
 const PICTURE_READY = 1
 const START_CODE = [0, 0, 0, 1]
 const SPARE_BUFFERS = 3
+
+const toRgba = chooseConversion()
 
 interface SegmentRequest {
   type: "segment"
@@ -23,18 +25,12 @@ interface FrameRequest {
   units: Bytes
 }
 
-/** A converted picture. The page returns it once it is drawn. */
-interface Converted {
-  type: "picture"
-  segment: number
-  number: number
-  time: number
-  pixels: ArrayBuffer
-}
+export type WorkerRequest = SegmentRequest | FrameRequest | { type: "recycle"; pixels: ArrayBuffer }
 
-export type WorkerRequest = SegmentRequest | FrameRequest | Converted
-
-export type WorkerResult = { type: "ready" } | { type: "failed"; segment: number; reason: string } | Converted
+export type WorkerResult =
+  | { type: "ready" }
+  | { type: "failed"; segment: number; reason: string }
+  | { type: "picture"; segment: number; number: number; time: number; pixels: ArrayBuffer }
 
 function post(result: WorkerResult, transfer: Transferable[] = []): void {
   self.postMessage(result, { transfer })
@@ -58,8 +54,7 @@ class SegmentDecoder {
   private readonly storage: number
   /** Three integers that the library fills in: the picture's address, its coded width and its coded height. */
   private readonly results: number
-  private readonly spare: Converted[] = []
-  private converter: Converter | undefined
+  private readonly spare: ArrayBuffer[] = []
 
   constructor(
     private readonly library: TinyH264,
@@ -77,15 +72,15 @@ class SegmentDecoder {
     const status = this.feed(toAnnexB(units))
     if (status !== PICTURE_READY) throw new Error(`a frame was refused with status ${status}`)
     const result = (index: number) => library.getValue(results + 4 * index, "i32")
-    const { pixels, number: held } = this.spare.pop() ?? { pixels: new ArrayBuffer(4 * width * height), number: -1 }
-    this.converter ??= new Converter({ width: result(1), height: result(2) }, this.of)
-    this.converter.convert(library.HEAPU8.subarray(result(0)), number, new Int32Array(pixels), held)
+    const pixels = this.spare.pop() ?? new ArrayBuffer(4 * width * height)
+    toRgba(library.HEAPU8.subarray(result(0)), result(1), result(2), new Int32Array(pixels), width, height)
     post({ type: "picture", segment, number, time, pixels }, [pixels])
   }
 
-  /** Keep the newest pictures that the page has drawn, because the next ones usually differ little from them. */
-  recycle(picture: Converted): void {
-    if (picture.segment === this.of.segment && this.spare.push(picture) > SPARE_BUFFERS) this.spare.shift()
+  /** Keep a buffer that the page has drawn, because allocating one for each frame keeps the garbage collector busy. */
+  recycle(pixels: ArrayBuffer): void {
+    const fits = pixels.byteLength === 4 * this.of.width * this.of.height
+    if (fits && this.spare.length < SPARE_BUFFERS) this.spare.push(pixels)
   }
 
   close(): void {
@@ -110,7 +105,7 @@ function serve(library: TinyH264): void {
   self.onmessage = ({ data: request }: MessageEvent<WorkerRequest>) => {
     try {
       if (request.type === "frame") decoder?.decode(request)
-      else if (request.type === "picture") decoder?.recycle(request)
+      else if (request.type === "recycle") decoder?.recycle(request.pixels)
       else {
         segment = request.segment
         decoder?.close()
