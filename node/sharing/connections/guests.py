@@ -4,6 +4,7 @@ import json
 import re
 from collections import deque
 from collections.abc import Callable, Sized
+from math import inf
 from typing import Any, Final, NamedTuple
 
 import trio
@@ -31,6 +32,11 @@ NAME_CHARACTERS_MAX: Final = 40
 ECHO_S: Final = 0.05
 """How long the acknowledgement of input waits for the frame that shows its effect. tor uses Nagle's algorithm, so a
 message just ahead of that frame would hold it back at each relay, until TCP has confirmed the message.
+"""
+PROMPT_BYTES: Final = 1_100
+UNCONFIRMED_S: Final = 0.1
+"""TCP confirms a small packet late, but a full one at once. An echo that closely follows other data is therefore padded
+to three of tor's cells, which fill a packet.
 """
 
 
@@ -150,7 +156,7 @@ class Guest:
 
     def _take_acknowledgement(self) -> bytes:
         is_last = self._outgoing and self._outgoing[-1].kind is SharingMessageKind.APPLIED
-        return self._outgoing.pop().pack() if is_last else b""
+        return self._outgoing.pop().content if is_last else b""
 
     def expect(self, header: bytes) -> None:
         """Send the video's MP4 header before the first frame, so that the viewer knows that video is pending."""
@@ -238,7 +244,7 @@ class Guest:
 
     async def serve(self) -> None:
         """Send queued messages, sound and frames until the guest is disconnected."""
-        ended = False
+        ended, sent_at = False, -inf
         while not ended:
             self._more, out, ended = trio.Event(), bytearray(), self._is_ending
             self._rest, acknowledgement = trio.CancelScope(), self._take_acknowledgement()
@@ -252,9 +258,13 @@ class Guest:
                     self.deliveries.add_item(trio.current_time(), tagged_box(CHAT_TAG, message.content))
             while self._sounds and not ended:
                 out += SharingMessage(SharingMessageKind.SOUND, self._sounds.popleft()).pack()
-            out += b"" if ended else self._take_frame()
-            out += acknowledgement + self._statements(ends=ended)
+            out += (frame := b"" if ended else self._take_frame())
+            if acknowledgement:
+                size = PROMPT_BYTES - len(out) if frame and trio.current_time() - sent_at < UNCONFIRMED_S else 0
+                out += SharingMessage(SharingMessageKind.APPLIED, acknowledgement.ljust(size)).pack()
+            out += self._statements(ends=ended)
             if out:
+                sent_at = -inf if acknowledgement else trio.current_time()  # continuous input is padded only once
                 await self._send(bytes(out))
             if not (ended or (out and self._pacer.has_waiting)):
                 with self._rest:

@@ -1,16 +1,22 @@
 // Connects the input sequence to the desktop.
 import { hex, randomBytes } from "../bytes.ts"
 import { recall, remember } from "../storage.ts"
-import { onJson, sendJson } from "../visit/connection.ts"
-import { type Applied, Kind } from "../visit/protocol.ts"
+import { onJson, sendJson, sendPromptly } from "../visit/connection.ts"
+import { type Applied, type InputMessage, Kind } from "../visit/protocol.ts"
 import { offers, on, visit } from "../visit/state.ts"
 import { sendToOlderDesktop, setUpOlderDesktop } from "./older-desktop.ts"
 import { InputSequence } from "./sequence.ts"
 
 const LOSS_KEY = `loss ${location.pathname}`
 
+function send(message: InputMessage): void {
+  if (!offers("sequence")) sendToOlderDesktop(message, sequence)
+  else if ("do" in message && message.do.some(([type]) => type !== "m")) sendPromptly(Kind.input, message)
+  else sendJson(Kind.input, message)
+}
+
 export const sequence: InputSequence = new InputSequence({
-  send: (message) => (offers("sequence") ? sendJson(Kind.input, message) : sendToOlderDesktop(message, sequence)),
+  send,
   now: () => performance.now(),
   randomId: () => hex(randomBytes(8)),
 })

@@ -8,6 +8,9 @@ import { emit, offers, update, visit } from "./state.ts"
 
 /** The close code with which the guest's node says that another tab has taken over. */
 const REPLACED = 4000
+/** PROMPT_BYTES and UNCONFIRMED_S in node/sharing/connections/guests.py. */
+const PROMPT_BYTES = 1100
+const UNCONFIRMED_MS = 100
 
 /** The way to the desktop: through the guest's own node, or straight to the owner's gateway. */
 export interface Route {
@@ -51,6 +54,8 @@ let hasResponded = false
 let wasAdmitted = false
 let hasExpired = false
 let retryTimer = 0
+let sentAt = -Infinity
+let sentPromptlyAt = -Infinity
 
 export const currentRoute = (): Route => route
 export const circuits = (): string[] => bundle?.circuits ?? []
@@ -68,10 +73,19 @@ export function send(kind: Kind, content: Bytes | string): void {
   const message = join(utf8(kind), typeof content === "string" ? utf8(content) : content)
   if (unsent) unsent.push(message)
   else bundle?.send(message)
+  sentAt = performance.now()
 }
 
 export function sendJson(kind: Kind, content: unknown): void {
   send(kind, JSON.stringify(content))
+}
+
+/** Send a message that the guest waits for. Padding keeps TCP from holding it back behind one that has just left. */
+export function sendPromptly(kind: Kind, content: unknown): void {
+  const recently = performance.now() - UNCONFIRMED_MS
+  const isPadded = sentAt > recently && sentPromptlyAt <= recently // continuous input is padded only once
+  send(kind, JSON.stringify(content).padEnd(isPadded ? PROMPT_BYTES : 0))
+  sentPromptlyAt = sentAt
 }
 
 /** Close the connection without waiting for the other side. Unless the visit is over, a new one follows. */
