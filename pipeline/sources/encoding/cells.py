@@ -34,11 +34,13 @@ def differing(new: Pixels, old: Pixels) -> Cells:
     """Compare two pictures of the same size, and return the cells in which they differ."""
     height, width = new.shape[:2]
     rows, columns = count(height), count(width)
-    flags = np.zeros((rows * CELL, columns * CELL), np.bool_)
-    np.not_equal(new.view(np.uint32)[..., 0], old.view(np.uint32)[..., 0], out=flags[:height, :width])
+    word = np.uint32 if width % 2 else np.uint64  # two pixels at a time are a seventh faster
+    new_words, old_words = (pixels.reshape(height, 4 * width).view(word) for pixels in (new, old))
+    flags = np.zeros((rows * CELL, columns * CELL * 4 // new_words.itemsize), np.bool_)
+    np.not_equal(new_words, old_words, out=flags[:height, : new_words.shape[1]])
     # Eight flags at a time: reducing booleans along a short axis is ten times slower.
-    halves = np.bitwise_or.reduce(flags.view(np.uint64).reshape(rows, CELL, 2 * columns), axis=1)
-    cells: Cells = (halves[:, ::2] | halves[:, 1::2]) != 0
+    groups = np.bitwise_or.reduce(flags.view(np.uint64).reshape(rows, CELL, -1), axis=1)
+    cells: Cells = (groups[:, ::2] | groups[:, 1::2] if width % 2 else groups) != 0
     return cells
 
 
