@@ -1,4 +1,4 @@
-// Runs colours.wat, which takes a fifth of the time of colours.ts. Some old processors and browsers lack its SIMD.
+// Runs colours.wat, which takes a third of the time of colours.ts. Some old processors and browsers lack its SIMD.
 import { toRgba } from "./colours.ts"
 
 /** The assembled module, which the build inserts. */
