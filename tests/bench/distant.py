@@ -233,7 +233,8 @@ async def measure_distant(
     for seed in layouts:
         own = folder / f"d{seed}"
         async with AsyncExitStack() as stack:
-            network = await stack.enter_async_context(distant_network(own, seed, plan.RELAYS, plan.TORRC))
+            torrc = plan.TORRC + plan.ALL_STABLE
+            network = await stack.enter_async_context(distant_network(own, seed, plan.RELAYS, torrc))
             tors, products = await _start_products(stack, own, network, seed, is_short=is_short)
             host = tors[ECHO].owner
             tor = await stack.enter_async_context(open_tor(SystemTor(host.control, host.socks, private=True)))

@@ -21,6 +21,8 @@ not told, and tries again after three times its timeout. For a new tor that is 1
 
 Source: tor, can_relaunch_service_rendezvous_point and circuit_expire_building.
 """
+ALL_STABLE: Final = "AuthDirVoteStableGuaranteeMinUptime 0\nAuthDirVoteStableGuaranteeMTBF 0\n"
+"""Lets any relay be one of `first_hops`. tor uses only stable guards, and relays that start a second late are not."""
 SESSIONS: Final = 7
 """The sessions of each product on each layout."""
 MBITS: Final = (4, 1)
