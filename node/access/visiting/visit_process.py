@@ -168,6 +168,8 @@ class _VisitObserver(ShareObserver):
                         self.handover.set()
                     await self._end(why)
                     return
+                case _:  # an unchanged idle limit keeps counting
+                    pass
         await self._end_without_listener()
 
     async def follow_signals(self, signals: AsyncIterator[int]) -> None:

@@ -4,15 +4,7 @@ import type { Right } from "./right-names.ts"
 
 export type { Right }
 export type Feature =
-  | "delivery"
-  | "chat"
-  | "resize"
-  | "folders"
-  | "point"
-  | "resume"
-  | "circuits"
-  | "sequence"
-  | "application"
+  "delivery" | "chat" | "resize" | "folders" | "point" | "resume" | "circuits" | "sequence" | "application"
 
 export const Kind = {
   again: "G",
