@@ -186,7 +186,8 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
     # The change ends the device's visit, in which the owner may be typing this, so a later warning is not enough.
     if console.is_interactive and not console.as_json:
         warning = change.new_admission_warning(_record(home).find(args.name), home.path.stat().st_uid)
-        if warning and not console.confirm(f"{warning} Continue?", "nothing was changed", yes=False):
+        question = f"{warning} The change also ends any running visit of the device. Continue?"
+        if warning and not console.confirm(question, "nothing was changed", yes=False):
             return NO
     changed = change_device(home, args.name, change)
     device = changed.device

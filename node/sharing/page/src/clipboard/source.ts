@@ -161,7 +161,7 @@ export function fingerprint(text: string, files: File[] = []): string {
 export function askToPaste(outcome = "your clipboard was not sent"): void {
   if (visit.possible.includes("paste")) {
     send(Kind.ask, "paste")
-    showHint(`${outcome}: the owner has to allow pasting first`)
+    showHint(`${outcome}: the owner has been asked to allow pasting`)
   } else showHint(`${outcome}: ${describeRefusal("paste")}`)
 }
 

@@ -149,7 +149,7 @@ async function toggleFullScreen(): Promise<void> {
   showHint(
     isLocked || hasChromiumLock
       ? "Esc now goes to the desktop: to leave full screen, hold it down or press Full screen"
-      : "in this browser Esc leaves full screen, so send it from the Keys panel",
+      : "in this browser Esc leaves full screen and Ctrl+W closes the tab, so send them from the Keys panel",
   )
 }
 

@@ -8,10 +8,10 @@ import { offers, on, visit } from "./state.ts"
 /** A statement is due every 5 seconds. */
 const LAST_STATEMENT_MS = 6000
 const LOSS = "and unsaved work is then lost."
-const ON_ARRIVAL = `Save before you leave: this application is closed after your visit, ${LOSS}`
+const ON_ARRIVAL = `Save before you leave, in the application’s own menu: it is closed after your visit, ${LOSS}`
 const WHILE_AWAY = `The application is closed after two minutes without a connection, ${LOSS}`
 const ON_LOSS = `The connection is lost. ${WHILE_AWAY}`
-const ON_CLOSING = `Save before you close this tab. ${WHILE_AWAY}`
+const ON_CLOSING = `Save before you close this tab, in the application’s own menu. ${WHILE_AWAY}`
 
 let connections = 0
 
