@@ -198,6 +198,18 @@ async def check_click_commits_composed_text_first(guest):
     await expect(guest, *keys("한"), PRESS, RELEASE, *keys("a"))
 
 
+async def check_disconnect_waits_for_the_last_input(guest, network):
+    window = guest.window
+    with network.stalled():
+        await window.xdotool("type", "end")
+        await window.xdotool("key", "ctrl+s")
+        await window.until("lucid.heldInput >= 2")
+        await window.click("#disconnect")
+        await window.until("$('note').innerText.includes('once your last input has arrived')")
+    await expect(guest, *keys("end"), ["k", "s", "c"])
+    await window.until("document.body.innerText.includes('You have disconnected') && !lucid.inputLoss")
+
+
 @pytest.mark.parametrize("kind", BROWSERS)
 async def test_desktop_applies_a_prefix_of_the_input_until_the_guest_continues(kind, tmp_path, monkeypatch):
     network = Network(monkeypatch)
@@ -209,3 +221,4 @@ async def test_desktop_applies_a_prefix_of_the_input_until_the_guest_continues(k
             await check_click_commits_composed_text_first(guest)
         await check_minimising_cancels_a_drag(guest)
         await check_loss_survives_a_reload(guest)
+        await check_disconnect_waits_for_the_last_input(guest, network)

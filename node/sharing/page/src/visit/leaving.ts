@@ -1,5 +1,6 @@
 // Disconnecting, returning, and the warnings before the tab closes or the desktop's only application does.
 import { create, onClick, setEnabled } from "../dom.ts"
+import { sequence } from "../input/delivery.ts"
 import { dismissNote, isNoteShown, notify } from "../notices.ts"
 import { closeConnection, connect, currentRoute, endVisit } from "./connection.ts"
 import { awaitLastStatement, visitFile } from "./evidence.ts"
@@ -12,10 +13,24 @@ const ON_ARRIVAL = `Save before you leave, in the application’s own menu: it i
 const WHILE_AWAY = `The application is closed after two minutes without a connection, ${LOSS}`
 const ON_LOSS = `The connection is lost. ${WHILE_AWAY}`
 const ON_CLOSING = `Save before you close this tab, in the application’s own menu. ${WHILE_AWAY}`
+const WHILE_FINISHING = "Disconnecting once your last input has arrived. To leave without it, press Disconnect again."
+const POLL_MS = 100
 
 let connections = 0
+let isFinishing = false
+
+/** Wait for the input that is still on its way, such as a last Ctrl+S. Return whether the guest may leave now. */
+async function finishInput(): Promise<boolean> {
+  isFinishing = true
+  notify(WHILE_FINISHING, true)
+  while (sequence.waiting) await new Promise((resolve) => setTimeout(resolve, POLL_MS))
+  isFinishing = false
+  if (isNoteShown(WHILE_FINISHING)) dismissNote()
+  return !sequence.loss && !visit.isOver
+}
 
 async function disconnect(): Promise<void> {
+  if (sequence.waiting && !isFinishing && !(await finishInput())) return
   const current = connections
   endVisit("you have disconnected", { title: "Disconnected", button: "Reconnect in this tab" })
   if (visit.isAdmitted) await awaitLastStatement(LAST_STATEMENT_MS)
@@ -35,7 +50,7 @@ function createQuestion(): () => void {
   const buttons = create("div", { className: "row end" }, stay, leave)
   const dialog = create("dialog", { ariaLabel: title }, create("h2", {}, title), text, buttons)
   document.body.append(dialog)
-  stay.addEventListener("click", () => dialog.close())
+  for (const button of [stay, leave]) button.addEventListener("click", () => dialog.close())
   on("ended", () => dialog.close())
   return () => {
     text.textContent = currentRoute().signOut ? `Disconnecting closes the application, ${LOSS}` : WHILE_AWAY
