@@ -101,7 +101,7 @@ async def _visit_unattended(root: Path, opens_browser: bool, console: Console) -
             else ("--node", Home(root / "guest").node_id.read_text(encoding="utf-8").strip())
         )
         console.say("The owner runs `lucid-node access on laptop --no-service`.")
-        console.say(f"That makes a sandboxed device. To manage it, run `lucid-node --home {owner} access`.")
+        console.say(f"That makes a sandboxed device. To manage it, run `lucid-node --home {shell_word(owner)} access`.")
         added = await trio.to_thread.run_sync(run_command, owner, ["access", "on", "laptop", "--no-service", *key])
         console.say(f"  link: {added['link']}", f"  second factor: {added.get('password', 'the key of its node')}")
         async with _listening(owner):
