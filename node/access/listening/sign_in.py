@@ -25,7 +25,7 @@ from node.text.console import span
 from node.text.value_parsers import line
 from node.wallet.sign_in_factors import is_passphrase, matching_steps
 
-WRONG: Final = "the link, the password or the code is wrong; a code works only once, so wait for the next one"
+WRONG: Final = "the link, the password or the code is wrong; if you use an authenticator app, wait for its next code"
 WRONG_KEY: Final = "the link is wrong, is meant for a browser, or is for another node: ask the machine's owner"
 FREE_ATTEMPTS: Final = 3
 DELAY_FIRST_S: Final = 5
