@@ -131,7 +131,7 @@ async def check_folders(guest):
     await window.until("$('sent').innerText.includes('uploaded')")
     result = "uploaded 4 of 4 files; names changed: 2 (.env is now env, .git is now git); empty folders left out: 1"
     assert await window.until("$('sent').querySelector('span').innerText") == result
-    assert await window.until("$('transfers').innerText") == "On the desktop, these files are in ~/Transfers"
+    assert await window.until("$('transfers').innerText") == "On the desktop, these files are in\n~/Transfers"
 
     for name in (".profile", ".vimrc", "why?"):
         (guest.shared / "project" / name).touch()
