@@ -1,8 +1,8 @@
 """The command-line arguments of lucid-netsim."""
 
 import argparse
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, partial
 from typing import Any, Final, TypeAlias
 
 Handlers: TypeAlias = Mapping[str, Callable[[argparse.Namespace], int]]
@@ -13,6 +13,7 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
         "run bootstrap --nodes 20 --minutes 20 --out report",
         "run churn --seeds 8 --option rate=50",
         "run churn --nodes 20 --option rate=5,20,50 --out sweep",
+        "run churn --seeds 100 --out seeds --cluster tcp://10.0.0.1:8786",
         "run poot-collude --nodes 5,10 --behaviour mine.py",
         "run churn --example > mine.toml",
     ),
@@ -70,6 +71,22 @@ def _directory(text: str) -> str:
     return text
 
 
+def _address(text: str) -> str:
+    if ":" not in text:  # without an address, Dask would start a cluster of its own
+        raise argparse.ArgumentTypeError(f"expected a scheduler's address, such as tcp://10.0.0.1:8786, got {text!r}")
+    return text
+
+
+def parse_run(words: Sequence[str]) -> argparse.Namespace:
+    """Parse the arguments of `lucid-netsim run`."""
+    return _parser_without_handlers().parse_args(["run", *words])
+
+
+@cache
+def _parser_without_handlers() -> argparse.ArgumentParser:
+    return parser(dict.fromkeys(EXAMPLES, lambda _args: 0))
+
+
 def parser(does: Handlers) -> argparse.ArgumentParser:
     """Build the argument parser. `does` maps each command name to its handler."""
     top = argparse.ArgumentParser(
@@ -102,6 +119,20 @@ def _add_command(commands: Subparsers, does: Handlers, name: str, summary: str) 
     )
     command.set_defaults(does=does[name])
     return command
+
+
+def _add_workers(command: argparse.ArgumentParser) -> None:
+    """Add the options that say where a command's runs take place."""
+    where = command.add_mutually_exclusive_group()
+    where.add_argument(
+        "--jobs", type=_count, metavar="J", help="number of runs at a time (default: the number of CPU cores)"
+    )
+    where.add_argument(
+        "--cluster",
+        type=_address,
+        metavar="ADDRESS",
+        help="run on the workers of this Dask scheduler, which you must trust; the connection does not use Tor",
+    )
 
 
 def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
@@ -145,9 +176,7 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
     command.add_argument(
         "--seeds", type=_count, metavar="K", help="run K seeds starting at S and report statistics over them"
     )
-    command.add_argument(
-        "--jobs", type=_count, metavar="J", help="number of seeds to run in parallel (default: the number of CPU cores)"
-    )
+    _add_workers(command)
     command.add_argument(
         "--minutes",
         type=_virtual_minutes,
@@ -203,9 +232,7 @@ def _add_analysis_commands(commands: Subparsers, does: Handlers) -> None:
     command.add_argument(
         "--seeds", type=_count, default=4, metavar="K", help="number of seeds for each part (default: 4)"
     )
-    command.add_argument(
-        "--jobs", type=_count, metavar="J", help="number of seeds to run in parallel (default: the number of CPU cores)"
-    )
+    _add_workers(command)
     command.add_argument("--whole", action="store_true", help="simulate all nodes in every part, however long it takes")
     command.add_argument("--out", type=_directory, metavar="DIR", help="write an HTML report and the results to DIR")
     command.add_argument("--json", action="store_true", help="print the result as JSON on the last line")
@@ -280,7 +307,10 @@ def _add_safety_command(commands: Subparsers, does: Handlers) -> None:
         metavar="DIR",
         help="write a replay file with a minimised fault plan to DIR for each failure",
     )
+    _add_workers(command)
     command.add_argument("--json", action="store_true", help="print the result as JSON")
+    # An abbreviation that a release accepted, and that --jobs would make ambiguous.
+    command.add_argument("--j", dest="json", action="store_true", help=argparse.SUPPRESS)
 
 
 def _add_result_commands(commands: Subparsers, does: Handlers) -> None:

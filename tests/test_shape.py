@@ -138,6 +138,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "pkcs11": ("node/wallet/",),
     "noise": ("node/libp2p/handshake.py",),
     "matplotlib": ("netsim/results/png.py",),
+    **dict.fromkeys(("dask", "distributed"), ("netsim/runs/cluster.py",)),
     "segno": ("node/commands/qr.py", "node/web/rendering.py"),
     "h11": ("node/net/http.py", "node/chain/jsonrpc/server.py"),
     "pycrdt": ("node/store/index.py",),

@@ -69,6 +69,8 @@ class Recipe:
     plan: Plan = NO_FAULTS
     behaviour: str = ""
     """The path of a designer's Python file. Replay and scenario files cannot set it, because it runs code."""
+    behaviour_source: bytes | None = None
+    """That file's contents, if they have been read. With them, the run needs no file."""
 
     def option_values(self) -> dict[str, Any]:
         """Return the options as numbers: a float for a decimal, and otherwise an int."""
@@ -242,7 +244,7 @@ def code_digest() -> str:
 
 def sources() -> list[Path]:
     """Return the source files that affect a run."""
-    folders = ("consensus", "netsim", "node/overlay")
+    folders = ("consensus", "netsim", "node/net", "node/network_spec", "node/overlay", "node/wallet")
     return [path for folder in folders for path in sorted((_ROOT / folder).rglob("*.py"))]
 
 

@@ -1,42 +1,26 @@
-"""Batches: one scenario run with several seeds in parallel, and the statistics over them.
+"""Batches: the results of one scenario with several seeds, and the statistics over them.
 
-    seeds ── one process each: `lucid-netsim run … --seed S --json` ──→ results ──→ seeds.json
-
-A run's results depend only on its seed, so they are the same as in sequential runs, except for the timing and memory
-metrics in MACHINE. Ctrl-C stops the running seeds and keeps the finished ones.
+A run's results depend only on its seed, so they are the same wherever and in whatever order netsim.runs computes them,
+except for the timing and memory metrics in MACHINE.
 """
 
-import json
-import os
-import re
-import signal
-import subprocess
-import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consensus.errors import LucidError
 from netsim.catalogue import SCENARIOS
 from netsim.results.comparison import is_counter, leaves
 from netsim.results.lines import SummaryItem, SummaryTable, lines_of
 from netsim.results.metrics import Metric
 from netsim.results.significance import Estimate, estimate
-from netsim.results.verdict import PHRASES, conclude_batch, describe_evidence, sum_affected
+from netsim.results.verdict import INCOMPLETE, PHRASES, conclude_batch, describe_evidence, sum_affected
 from netsim.scenario_kinds import kind_of
-from pipeline.programs import python_command
 
 FILE: Final = "seeds.json"
-PROGRESS: Final = re.compile(r"(\d+\.\d) %\n")
-"""Matches a line of `run --progress`."""
+TABLE: Final = "runs.csv"
 MACHINE: Final = frozenset({"wall_s", "cpu_s", "peak_mb", "events_per_s"})
 """The metrics that depend on the computer and differ in every run."""
-
-
-class SeedFailedError(LucidError):
-    """A run produced no result. The message names the seed and quotes its error output."""
+_RUN_COLUMNS: Final = dict.fromkeys(("seed", "verdict", "check", "error", "digest"))
 
 
 class Batch(NamedTuple):
@@ -45,80 +29,12 @@ class Batch(NamedTuple):
     results: tuple[Mapping[str, Any], ...]
     partial: bool
     """Whether some seeds have no result."""
+    failed: tuple[tuple[int, str], ...] = ()
+    """The seeds whose run ended without a result, each with the reason."""
 
-
-def play(
-    words: Sequence[str], seeds: Sequence[int], jobs: int, out: Path | None, on_progress: Callable[[float, int], None]
-) -> Batch:
-    """Call `lucid-netsim run` with the given arguments for each seed, `jobs` at a time.
-
-    If `out` is given, each run writes its report to a subdirectory. The callback receives the number of finished runs,
-    counting running ones fractionally, and the total. Raise SeedFailedError if a run produces no result.
-    """
-    running: set[subprocess.Popen[str]] = set()
-    over = threading.Event()
-    lock = threading.Lock()
-    shares = dict.fromkeys(seeds, 0.0)
-
-    def reach(seed: int, share: float) -> None:
-        with lock:
-            shares[seed] = share
-            on_progress(sum(shares.values()), len(seeds))
-
-    def one(seed: int) -> Mapping[str, Any] | None:
-        more = [] if out is None else ["--out", str(folder(out, seed))]
-        command = python_command("netsim", "run", *words, "--seed", seed, "--json", "--progress", *more)
-        with lock:
-            if over.is_set():
-                return None
-            process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-            running.add(process)
-        complained: list[str] = []
-        listener = threading.Thread(target=_listen, args=(process, partial(reach, seed), complained))
-        with process:
-            listener.start()
-            assert process.stdout is not None
-            lines = process.stdout.read().splitlines()
-            listener.join()
-        with lock:
-            running.discard(process)
-        reach(seed, 1.0)
-        if over.is_set():
-            return None
-        if process.returncode > 1 or not lines:
-            stderr = "".join(complained).strip() or "no error output"
-            raise SeedFailedError(f"seed {seed} exited with code {process.returncode}: {stderr}")
-        summary: Mapping[str, Any] = json.loads(lines[-1])
-        return summary
-
-    def stop() -> None:
-        over.set()
-        with lock:
-            for process in running:
-                process.send_signal(signal.SIGINT)
-
-    with ThreadPoolExecutor(jobs) as pool:
-        futures = [pool.submit(one, seed) for seed in seeds]
-        try:
-            runs = [future.result() for future in futures]
-        except KeyboardInterrupt:
-            stop()
-            runs = [future.result() if future.done() and future.exception() is None else None for future in futures]
-        except SeedFailedError:
-            stop()
-            raise
-    results = tuple(one for one in runs if one is not None)
-    return Batch(results, len(results) < len(seeds))
-
-
-def _listen(process: subprocess.Popen[str], reach: Callable[[float], None], complained: list[str]) -> None:
-    """Read a run's progress from its stderr and collect all other lines."""
-    assert process.stderr is not None
-    for line in process.stderr:
-        if match := PROGRESS.fullmatch(line):
-            reach(float(match[1]) / 100)
-        else:
-            complained.append(line)
+    def failed_runs(self) -> list[dict[str, Any]]:
+        """Return the failed runs as JSON data."""
+        return [{"seed": seed, "error": reason} for seed, reason in self.failed]
 
 
 def folder(out: Path, seed: int) -> Path:
@@ -126,9 +42,18 @@ def folder(out: Path, seed: int) -> Path:
     return out / f"seed-{seed}"
 
 
-def cores() -> int:
-    """Return the number of CPU cores available to this process."""
-    return len(os.sched_getaffinity(0))
+def rows(batches: Iterable[tuple[Mapping[str, float], Batch]]) -> list[dict[str, Any]]:
+    """Return one row for each run that has ended, given each batch with the columns that tell it from the others."""
+    table: list[dict[str, Any]] = []
+    for settings, batch in batches:
+        ended = [{**run, "verdict": INCOMPLETE} for run in batch.failed_runs()]
+        for result in batch.results:
+            check = result["broken"] and result["broken"]["check"]
+            outcome = {"seed": result["seed"], "verdict": result["verdict"], "check": check, "digest": result["digest"]}
+            ended.append(outcome | dict(leaves(result)))
+        table += [{**settings, **_RUN_COLUMNS, **run} for run in sorted(ended, key=lambda run: run["seed"])]
+    names = dict.fromkeys(name for row in table for name in row)
+    return [{name: row.get(name, 0 if is_counter(name) and row["digest"] else None) for name in names} for row in table]
 
 
 def figures(results: Iterable[Mapping[str, Any]]) -> dict[str, list[float]]:
@@ -157,6 +82,8 @@ def merge_results(batch: Batch) -> dict[str, Any]:
         "seeds": [result["seed"] for result in batch.results],
         "partial": batch.partial,
         **conclude_batch(batch.results, pooled, is_partial=batch.partial),
+        **({"verdict": INCOMPLETE} if batch.failed else {}),
+        "failed_runs": batch.failed_runs(),
         "affected": sum_affected(batch.results),
         "network_create": first.get("network_create"),
         "figures": {name: _estimate_to_json(one) for name, one in over.items()},

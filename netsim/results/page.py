@@ -14,7 +14,7 @@ from typing import Any, Final
 from netsim.catalogue import MINUTE, named
 from netsim.engine.faults import without_empty_field
 from netsim.explain import describe_option, describe_scenario
-from netsim.results.batch import FILE, folder, format_interval
+from netsim.results.batch import FILE, TABLE, folder, format_interval
 from netsim.results.chart import STYLE, Figure, read, svg
 from netsim.results.comparison import format_metric, leaves
 from netsim.results.lines import SummaryItem, SummaryTable
@@ -132,6 +132,8 @@ def answer_class(numbers: Mapping[str, Any]) -> str:
 
 def answer(numbers: Mapping[str, Any]) -> str:
     """Return the outcome of a run or batch as a sentence."""
+    if numbers.get("failed_runs"):
+        return "Incomplete: not every run has a result. See the evidence."
     if numbers["partial"]:
         return "The run was interrupted: these are partial results."
     if verdict_of(numbers) == NOT_JUDGED:
@@ -214,7 +216,7 @@ def _render_commands(numbers: Mapping[str, Any]) -> str:
     commands = "\n".join(run["command"] for run in runs)
     trace = "" if "runs" in numbers else f'<p class="trace">Trace digest: {text(numbers.get("digest", "unknown"))}.</p>'
     reports = ", ".join(f'<a href="{folder(Path(), seed) / NAME}">seed {seed}</a>' for seed in numbers.get("seeds", ()))
-    where = f"<p>Reports of the individual runs: {reports}. {FILE} has all metrics.</p>" if reports else ""
+    where = f"<p>Reports of the individual runs: {reports}. {FILE} and {TABLE} have all metrics.</p>" if reports else ""
     return f"<pre>{text(commands)}</pre>{trace}{where}"
 
 

@@ -5,7 +5,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from netsim.engine.checks import Broken
 from netsim.engine.faults import format_fault
@@ -15,6 +15,8 @@ from netsim.results import png
 from netsim.results.chart import Figure, svg
 from netsim.results.lines import SummaryItem
 from netsim.results.verdict import PHRASES, describe_evidence, verdict_of
+
+RESULT: Final = "result.json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,13 +76,18 @@ class Report(Protocol):
 def write(folder: Path, report: Report, stage: Any, run: Run, numbers: Mapping[str, Any]) -> None:
     """Write a run's output directory. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
-    (folder / "result.json").write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
+    (folder / RESULT).write_bytes(to_json(numbers))
     for name, rows in report.tables(stage).items():
         table(folder / name, rows)
     text = report.markdown(numbers, run, write_charts(folder, report.figures(stage)))
     evidence = "".join(f"- {line}\n" for line in describe_evidence(numbers))
     testnet = f"To create a network with these parameters:\n\n    {numbers['network_create']}\n"
     (folder / "report.md").write_text(f"{text}\nEvidence:\n\n{evidence}\n{testnet}", encoding="utf-8")
+
+
+def to_json(numbers: Mapping[str, Any]) -> bytes:
+    """Return the contents of a JSON file."""
+    return (json.dumps(numbers, indent=1, ensure_ascii=False) + "\n").encode()
 
 
 def write_charts(folder: Path, figures: Sequence[Figure]) -> list[str]:

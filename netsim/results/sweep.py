@@ -1,6 +1,5 @@
 """Sweeps: one scenario run with several values of one or two options, or at several sizes, and its key metrics."""
 
-import json
 import re
 from collections.abc import Mapping, Sequence
 from itertools import product
@@ -10,15 +9,26 @@ from typing import Any, Final, TypeAlias
 from netsim.catalogue import UnknownScenarioError, named
 from netsim.explain import describe_option
 from netsim.results import page
-from netsim.results.batch import format_interval, key_metrics
+from netsim.results.batch import Batch, format_interval, key_metrics
 from netsim.results.chart import COLOURS, LETTER, WIDTH, Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.metrics import Metric
-from netsim.results.run import capitalise, table, write_charts
-from netsim.results.verdict import HELD, INTERRUPTED, PASSING, PHRASES, describe_evidence, describe_seed_failure, worst
+from netsim.results.run import capitalise, table, to_json, write_charts
+from netsim.results.verdict import (
+    HELD,
+    INCOMPLETE,
+    INTERRUPTED,
+    PASSING,
+    PHRASES,
+    describe_evidence,
+    describe_failed_run,
+    describe_seed_failure,
+    worst,
+)
 from netsim.scenarios import format_option, parse_option
 
 FILE: Final = "sweep.json"
+TABLE: Final = "sweep.csv"
 NODES: Final = "nodes"
 
 Axes: TypeAlias = Mapping[str, Sequence[float]]
@@ -66,25 +76,38 @@ def folder(out: Path, settings: Mapping[str, float]) -> Path:
     return out / "-".join(f"{name}-{format_option(value)}" for name, value in settings.items())
 
 
-def merge(axes: Axes, batches: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """Return a sweep as JSON data, given the batch of each combination. An interrupted sweep has fewer batches."""
+def columns(settings: Mapping[str, float]) -> dict[str, float]:
+    """Return the swept settings of one run as table columns. Options get a prefix, since some metrics share a name."""
+    return {name if name == NODES else f"option.{name}": value for name, value in settings.items()}
+
+
+def merge(axes: Axes, batches: Sequence[Batch], merged: Sequence[Mapping[str, Any] | None]) -> dict[str, Any]:
+    """Return a sweep as JSON data, given the batch of each combination and, if it has results, its JSON data."""
     planned = combinations(axes)
     option = next(iter(axes))
-    is_partial = len(batches) < len(planned) or batches[-1]["partial"]
-    verdict = worst([batch["verdict"] for batch in batches] + [INTERRUPTED] * is_partial)
+    points = [
+        {"value": settings[option], "settings": settings, **numbers}
+        for settings, numbers in zip(planned, merged, strict=True)
+        if numbers is not None
+    ]
+    failed = [
+        {"settings": settings, **run}
+        for settings, batch in zip(planned, batches, strict=True)
+        for run in batch.failed_runs()
+    ]
+    is_partial = any(batch.partial for batch in batches)
+    verdict = INCOMPLETE if failed else INTERRUPTED if is_partial else worst([point["verdict"] for point in points])
     return {
-        "scenario": batches[0]["scenario"],
-        "nodes": None if NODES in axes else batches[0]["nodes"],
-        "seeds": batches[0]["seeds"],
+        "scenario": points[0]["scenario"],
+        "nodes": None if NODES in axes else points[0]["nodes"],
+        "seeds": sorted({seed for point in points for seed in point["seeds"]}),
         "option": option,
         "axes": dict(axes),
         "partial": is_partial,
         "ok": verdict in PASSING,
         "verdict": verdict,
-        "points": [
-            {"value": settings[option], "settings": settings, **batch}
-            for settings, batch in zip(planned, batches, strict=False)
-        ],
+        "failed_runs": failed,
+        "points": points,
     }
 
 
@@ -130,7 +153,12 @@ def _title(numbers: Mapping[str, Any]) -> str:
 
 def _notes(numbers: Mapping[str, Any]) -> list[str]:
     """Return the evidence for each value, and a warning if chance cannot be told from the option's effect."""
-    notes = []
+    measured = [point["settings"] for point in numbers["points"]]
+    notes = [
+        f"{describe(run['settings'])}: {describe_failed_run(run)}"
+        for run in numbers["failed_runs"]
+        if run["settings"] not in measured  # the others are part of their point's evidence
+    ]
     for point in numbers["points"]:
         failures = [describe_seed_failure(seed, check) for seed, check in point["broken"].items()]
         notes += [f"{describe(point['settings'])}: {line}" for line in (*describe_evidence(point), *failures)]
@@ -217,9 +245,9 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
 def write(out: Path, numbers: Mapping[str, Any]) -> None:
     """Write a sweep's results, table, charts and HTML page. Raise OSError if writing fails."""
     points = numbers["points"]
-    (out / FILE).write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
+    (out / FILE).write_bytes(to_json(numbers))
     table(
-        out / "sweep.csv",
+        out / TABLE,
         [
             {**point["settings"], "verdict": point["verdict"], "metric": name, **point["figures"][name]}
             for point in points

@@ -14,6 +14,8 @@ HELD: Final = "held"
 VIOLATED: Final = "violated"
 INCONCLUSIVE: Final = "inconclusive"
 INTERRUPTED: Final = "interrupted"
+INCOMPLETE: Final = "incomplete"
+"""A run of a batch or sweep failed, and so has no result."""
 NOT_JUDGED: Final = "not judged"
 """Nothing failed, but no limit covers an attack or fault of the run."""
 MEASURED: Final = "measured"
@@ -30,6 +32,7 @@ PHRASES: Final = {
     VIOLATED: "BROKEN",
     INCONCLUSIVE: "INCONCLUSIVE",
     INTERRUPTED: "interrupted: these are partial results",
+    INCOMPLETE: "INCOMPLETE: not every run has a result",
 }
 
 
@@ -43,7 +46,7 @@ class RateFinding(NamedTuple):
 def verdict_of(numbers: Mapping[str, Any]) -> str:
     """Return the verdict of a result. Results of earlier releases do not state it."""
     if numbers["partial"]:
-        return INTERRUPTED
+        return INCOMPLETE if numbers.get("failed_runs") else INTERRUPTED
     if numbers["ok"]:
         return NOT_JUDGED if numbers.get("verdict") == NOT_JUDGED else HELD
     return INCONCLUSIVE if numbers.get("verdict") == INCONCLUSIVE else VIOLATED
@@ -84,6 +87,11 @@ def describe_seed_failure(seed: int | str, check: str) -> str:
     return f"seed {seed} failed {check}"
 
 
+def describe_failed_run(run: Mapping[str, Any]) -> str:
+    """Return why one run among several has no result."""
+    return f"seed {run['seed']} has no result: {run['error']}"
+
+
 def worst(verdicts: Sequence[str]) -> str:
     """Return the verdict that stands for several."""
     return next((verdict for verdict in (INTERRUPTED, VIOLATED, INCONCLUSIVE, NOT_JUDGED) if verdict in verdicts), HELD)
@@ -111,7 +119,7 @@ def describe_affected(affected: Mapping[str, Any]) -> str:
 
 def describe_evidence(numbers: Mapping[str, Any]) -> list[str]:
     """Return the lines that support the verdict of a run or batch: what happened, and the uncertainty."""
-    lines = []
+    lines = [*map(describe_failed_run, numbers.get("failed_runs", ()))]
     if affected := numbers.get("affected"):
         lines.append(describe_affected(affected) + " (in all seeds)" * (len(numbers.get("runs", ())) > 1))
     lines += [finding["sentence"] for finding in numbers.get("findings", ())]

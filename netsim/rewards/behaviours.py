@@ -3,13 +3,14 @@
 Each decision is validated, so that a mistake in the file is not reported as a weakness of the rules.
 """
 
-import runpy
+import sys
 import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from difflib import get_close_matches
 from pathlib import Path
+from types import ModuleType
 from typing import Final
 
 from consensus.members.tally import Work
@@ -33,12 +34,21 @@ def _blaming(file: str) -> Iterator[None]:
         raise UnknownScenarioError(f"{location}: {type(error).__name__}: {error}") from error
 
 
-def load_behaviours(file: str) -> list[type[Strategy]]:
-    """Run a Python file and return the public subclasses of Strategy that it defines. Raise UnknownScenarioError."""
+def read_behaviours(file: str) -> bytes:
+    """Return the source of a designer's Python file. Raise UnknownScenarioError or OSError."""
     if not Path(file).is_file():
         raise UnknownScenarioError(f"{file} is not a file: pass a Python file to --behaviour")
+    return Path(file).read_bytes()
+
+
+def load_behaviours(file: str, source: bytes | None = None) -> list[type[Strategy]]:
+    """Run a Python file and return the public subclasses of Strategy that it defines. Raise UnknownScenarioError."""
+    source = read_behaviours(file) if source is None else source
+    module = sys.modules[MODULE] = ModuleType(MODULE)  # a dataclass looks its module up
+    module.__file__ = file
+    names = vars(module)
     with _blaming(file):
-        names = runpy.run_path(file, run_name=MODULE)
+        exec(compile(source, file, "exec"), names)  # noqa: S102 (the purpose of --behaviour)
     classes = [value for name, value in names.items() if isinstance(value, type) and not name.startswith("_")]
     behaviours = [value for value in classes if issubclass(value, Strategy) and value.__module__ == MODULE]
     if not behaviours:

@@ -470,11 +470,11 @@ CASES: Final[Mapping[str, Callable[[Recipe, Options], list[Case]]]] = {
 }
 
 
-def _with_behaviours(cases: Sequence[Case], file: str) -> list[Case]:
+def _with_behaviours(cases: Sequence[Case], file: str, source: bytes | None) -> list[Case]:
     """Return a case for each behaviour in a designer's file and each operator that the scenario tests."""
     if cases[0].strategy == "none":
         raise UnknownScenarioError("poot-baseline has no operator under test: use --behaviour with poot-collude")
-    behaviours = load_behaviours(file)
+    behaviours = load_behaviours(file, source)
     return [
         case.with_operator(strategy=CheckedBehaviour(file, behaviour))._replace(strategy=behaviour.__name__)
         for case in {(case.n, case.rule): case for case in cases}.values()
@@ -504,7 +504,7 @@ def stage(recipe: Recipe) -> EconomyStage:
         )
     cases = CASES[recipe.scenario](recipe, options)
     if recipe.behaviour:
-        cases = _with_behaviours(cases, recipe.behaviour)
+        cases = _with_behaviours(cases, recipe.behaviour, recipe.behaviour_source)
     if "leader_rule" in options:
         cases = [case._replace(rule=LeaderRule(options["leader_rule"])) for case in cases]
     made = EconomyStage(recipe, cases)

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+from netsim.results.batch import MACHINE
+
 ROOT = Path(__file__).parent.parent.parent
 QUICK = [
     "--nodes",
@@ -38,3 +40,15 @@ node = 6
 at = 60_000
 down_ms = 20_000
 """
+
+
+def without_host_metrics(numbers):
+    """Strip the metrics that depend on the host."""
+    if isinstance(numbers, dict):
+        left = {
+            key: without_host_metrics(value)
+            for key, value in numbers.items()
+            if key not in {*MACHINE, "command", "load"}
+        }
+        return {key: value for key, value in left.items() if not key.startswith("load.")}
+    return [without_host_metrics(one) for one in numbers] if isinstance(numbers, list | tuple) else numbers

@@ -12,31 +12,18 @@ from typing import Any
 import pytest
 
 from netsim.__main__ import main
-from netsim.results import batch
-from netsim.results.batch import FILE, MACHINE, Batch, SeedFailedError, figures, merge_results, play
+from netsim.results.batch import FILE, Batch, figures, merge_results
 from netsim.results.batch_comparison import compare_batches, summarize
 from netsim.results.comparison import leaves
 from netsim.results.lines import format_with_table
 from netsim.scenario_kinds import KINDS, kind_of
-from tests.netsim.command_lines import QUICK, ROOT
+from tests.netsim.command_lines import QUICK, ROOT, without_host_metrics
 
 WORDS = ["bootstrap", *QUICK]
 
 
 def format_lines(compared) -> list[str]:
     return format_with_table(*summarize(compared))
-
-
-def without_host_metrics(numbers: Any) -> Any:
-    """Strip the metrics that depend on the host."""
-    if isinstance(numbers, dict):
-        left = {
-            key: without_host_metrics(value)
-            for key, value in numbers.items()
-            if key not in {*MACHINE, "command", "load"}
-        }
-        return {key: value for key, value in left.items() if not key.startswith("load.")}
-    return [without_host_metrics(one) for one in numbers] if isinstance(numbers, list | tuple) else numbers
 
 
 @pytest.mark.component
@@ -76,12 +63,6 @@ def test_failing_seed_is_reported_with_its_replay_file(tmp_path: Path, capsys: p
     numbers = json.loads((tmp_path / "out" / FILE).read_text())
     assert numbers["broken"] == {"1": "Directories", "2": "Directories"}
     assert len([*(tmp_path / "out").glob("seed-*/*.tape")]) == 2
-
-
-def test_run_without_result_fails_batch_with_its_error_output() -> None:
-    with pytest.raises(SeedFailedError, match=r"seed 1 exited with code 2: .*no scenario"):
-        play(["nothing-like-it"], [1], 1, None, lambda _done, _of: None)
-    assert main(["run", "bootstrap", "--seeds", "1", "--option", "what=1"]) in {2, 3}
 
 
 @pytest.mark.component
@@ -165,18 +146,6 @@ def test_only_common_metrics_are_kept_and_missing_counters_are_zero() -> None:
     a = {"seed": 1, "x": 2, "network": {"dials": 3}, "only": 5}
     b = {"seed": 2, "x": 4, "network": {"losses": 1}}
     assert figures([a, b]) == {"x": [2.0, 4.0], "network.dials": [3.0, 0.0], "network.losses": [0.0, 1.0]}
-    assert batch.cores() >= 1
-
-
-@pytest.mark.component
-def test_progress_callback_covers_all_seeds() -> None:
-    heard: list[tuple[float, int]] = []
-    # However fast a run is, it reports its first simulated second, which is 0.1 % of this one.
-    play(WORDS, [1, 2], 2, None, lambda done, of: heard.append((done, of)))
-    shares = [done for done, _ in heard]
-    assert shares == sorted(shares)
-    assert shares[-1] == 2
-    assert any(0 < share < 1 for share in shares), "nothing is told within a run"
 
 
 @pytest.mark.component

@@ -179,7 +179,7 @@ def test_unwritable_output_directory_fails_before_run(
     def run(*_: object) -> None:
         raise AssertionError("it is run, for nothing")
 
-    monkeypatch.setattr("netsim.__main__.perform", run)
+    monkeypatch.setattr("netsim.runs.single.perform", run)
     (tmp_path / "file").touch()
     assert main(["run", "bootstrap", *QUICK, "--out", str(tmp_path / "file" / "report")]) == 3
     out, err = capsys.readouterr()

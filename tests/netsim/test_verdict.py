@@ -14,7 +14,7 @@ from netsim.catalogue import SCENARIOS
 from netsim.consensus.scenarios import own_faults
 from netsim.engine.faults import InvalidPlanError, Plan, parse
 from netsim.replicas.durability import InvalidOptionsError
-from netsim.results import batch, png, sweep
+from netsim.results import png, sweep
 from netsim.results.chart import Axis, Figure, Panel, Series, read, share_of, stroke_of, with_limits
 from netsim.results.significance import share_interval, trials_needed
 from netsim.scenario_kinds import Instrumentation, kind_of
@@ -246,9 +246,7 @@ def test_run_that_ends_as_finality_stalls_does_not_pass_and_charts_show_the_wait
     assert [sum(count for _, count in one.points) for one in (final, overdue)] == [result["checkpoints_final"], 1]
 
 
-def test_sweep_runs_every_combination_of_sizes_and_two_options(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Starting eight processes would cost far more than the simulations.
-    monkeypatch.setattr(batch, "play", lambda words, *_: batch.Batch((run(*words)[1],), partial=False))
+def test_sweep_runs_every_combination_of_sizes_and_two_options(run: Run) -> None:
     words = (
         "poot-baseline",
         "--minutes=90",
@@ -308,8 +306,7 @@ def test_consensus_charts_keep_short_delays_and_equal_lines_visible(run: Run) ->
     assert len({stroke_of(charts["timeline"].panels[1], number) for number in range(3)}) == 3
 
 
-def test_sweep_charts_show_small_losses_and_compare_within_one_curve(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(batch, "play", lambda words, *_: batch.Batch((run(*words)[1],), partial=False))
+def test_sweep_charts_show_small_losses_and_compare_within_one_curve(run: Run) -> None:
     options = ("--option=chunks=1", "--option=copies=3,5", "--option=departures=20,50")
     _, result = run("durability", "--nodes=8", "--minutes=1560", *options)
     charts = {chart.title: chart for chart in sweep.figures(result)}
