@@ -34,7 +34,7 @@ LINT_CHECKS: Final = (
 BENCH_NEEDS: Final = {
     **dict.fromkeys(("startup", "consensus", "evm", "proofs", "payroll", "netsim", "office"), ("dev",)),
     **dict.fromkeys(("tier", "largestore", "largebackup", "sessions"), ("dev",)),
-    **dict.fromkeys(("economy", "engines", "lookup"), ("dev",)),
+    **dict.fromkeys(("economy", "engines", "example", "lookup"), ("dev",)),
     **dict.fromkeys(("blocks", "idle", "transfer"), ("dev", "run")),
     **dict.fromkeys(("agree", "chain", "club", "decade", "disk", "join", "payday", "striping", "tor"), ("dev", "run")),
     **dict.fromkeys(("gossip", "dht"), ("dev", "run", "js=tests/interop")),
@@ -193,7 +193,7 @@ def lock(arguments: list[str]) -> None:
     resolve = [tools / "bin" / "uv", "pip", "compile", "-q", "--no-config", "--universal", "--python-version", "3.11"]
     resolve += ["--generate-hashes", "--no-emit-index-url", "--no-emit-find-links"]
     call(*resolve, "--extra", "build", "-o", "requirements.lock", *arguments, "pyproject.toml")
-    development = ["--extra", "build", "--extra", "dev", "-c", "requirements.lock"]
+    development = ["--extra", "build", "--extra", "cluster", "--extra", "dev", "-c", "requirements.lock"]
     call(*resolve, *development, "-o", "requirements-dev.lock", *arguments, "pyproject.toml")
     (tools / "override").write_text("coincurve>=21\n")  # EELS requires an older one without a wheel for Python 3.13
     oracle = ["--override", ".run/lock/override", "--group", "pyproject.toml:oracle"]
