@@ -33,7 +33,7 @@ def test_development_lock_only_adds_to_runtime_lock() -> None:
 def test_every_declared_dependency_is_locked() -> None:
     extras = PROJECT["optional-dependencies"]
     assert names(PROJECT["dependencies"]) | names(extras["build"]) <= pins(RUN).keys()
-    assert names(extras["dev"]) <= pins(DEV).keys()
+    assert names(extras["cluster"]) | names(extras["dev"]) <= pins(DEV).keys()
     assert names(PYPROJECT["dependency-groups"]["oracle"]) <= pins(ORACLE).keys()
 
 
