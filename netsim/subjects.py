@@ -12,7 +12,7 @@ from netsim.catalogue import named
 from netsim.consensus.equivocators import Doubled
 from netsim.consensus.scenarios import AgreementStage, own_faults
 from netsim.engine.fault_types import EVIDENCE, Admit, Churn, Dismiss, Fault, Leave, MassRestart, RottenDisk
-from netsim.engine.faults import Plan, expand, format_fault, without_empty_field
+from netsim.engine.faults import draw_crashes, format_fault, without_empty_field
 from netsim.engine.replay import Recipe
 from netsim.engine.world import World
 from netsim.peers.adversaries import Intruder
@@ -43,8 +43,9 @@ def skipped_faults(recipe: Recipe) -> list[str]:
     """Return the planned faults that start after the end or draw no event. Others of their kind would hide that."""
     skipped = []
     for fault in recipe.plan.faults:
-        is_random = isinstance(fault, Churn | MassRestart)
-        events = expand(Plan((fault,)), recipe.seed, recipe.nodes).faults if is_random else (fault,)
+        events = [fault]
+        if isinstance(fault, Churn | MassRestart):
+            events = draw_crashes(fault, recipe.plan, recipe.seed, recipe.nodes)
         if all(event.at > recipe.duration_ms for event in events):
             skipped.append(without_empty_field(format_fault(fault)))
     return skipped

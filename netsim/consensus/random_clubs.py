@@ -111,7 +111,9 @@ class _Planner:
         return Plan(tuple(sorted(self._faults, key=lambda fault: fault.at)))
 
     def _add(self, *faults: Fault) -> bool:
-        if validate_plan(Plan((*self._faults, *faults)), self._nodes):
+        # Only a running node vanishes, so a departure is checked as the crash that it causes.
+        events = (Crash(one.nodes[0], one.at) if isinstance(one, Gone) else one for one in (*self._faults, *faults))
+        if validate_plan(Plan(tuple(events)), self._nodes):
             return False
         self._faults += faults
         edges = (faults[-1].at, Plan(faults).end)

@@ -106,7 +106,7 @@ def _count_events(made: AgreementStage, what: Recipe) -> dict[str, int]:
         "final checkpoints": observer.final_epoch,
         "partitions": counts["cuts"] // 2,
         "crashes": counts["crashes"] - counts["restores"] - counts["store repairs"],
-        "members that vanished": sum(not (node.up or node.gone) for node in made.world.nodes),
+        "members that vanished": sum(not node.up for node in made.world.nodes) - counts["members that left in order"],
         **{name: counts[name] for name in COUNTERS},
         "clubs with several restores": int(counts["restores"] > 1),
         "handovers to more voters": sum(len(after.voters) > len(before.voters) for before, after in handovers),

@@ -63,6 +63,12 @@ def crash(world: World, index: int, torn: str = "") -> None:
     world.note(index, Crashed())
 
 
+def depart(world: World, index: int) -> None:
+    """Kill a node if it is running, and keep anything from starting it again."""
+    crash(world, index)
+    world.nodes[index].gone = True
+
+
 def restart(world: World, index: int) -> None:
     """Start a stopped node from its records, with a new random generator."""
     if not world.nodes[index].up and not world.nodes[index].gone:

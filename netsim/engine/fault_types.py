@@ -111,7 +111,7 @@ class MassRestart:
 
 @dataclass(frozen=True, slots=True)
 class Gone:
-    """Nodes leave permanently."""
+    """Nodes leave permanently, whether or not they are online at that time."""
 
     nodes: tuple[int, ...]
     at: int

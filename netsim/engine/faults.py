@@ -15,10 +15,11 @@ one.
 import re
 import tomllib
 from argparse import ArgumentTypeError
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import MISSING, Field, asdict, dataclass, fields
+from dataclasses import MISSING, Field, asdict, dataclass, fields, replace
 from functools import partial
+from math import inf
 from typing import Final
 
 from consensus.errors import LucidError
@@ -198,24 +199,69 @@ def expand(plan: Plan, seed: int, nodes: int) -> Plan:
     """Return the plan with its random faults replaced by individual crashes. Raise InvalidPlanError if it is invalid.
 
     Each Churn and MassRestart has its own generator, seeded by its fields, so removing another fault does not change
-    it.
+    what it draws. A departure becomes a crash after which nothing restarts the node.
     """
     if wrong := validate_plan(plan, nodes):
         raise InvalidPlanError("; ".join(wrong))
+    departures = _departures(plan)
     faults: list[Fault] = []
     for fault in plan.faults:
-        if isinstance(fault, MassRestart):
-            rng = derive(seed, "faults", repr(fault))
-            chosen = sorted(rng.sample(range(nodes), max(1, nodes * fault.share // 1000)))
-            faults += (Crash(i, fault.at + rng.randrange(fault.spread_ms + 1), fault.down_ms) for i in chosen)
-        elif isinstance(fault, Churn):
-            for node in fault.nodes or range(nodes):
-                faults += _expand_churn(fault, node, seed)
+        if isinstance(fault, Churn | MassRestart):
+            faults += draw_crashes(fault, plan, seed, nodes)
         elif isinstance(fault, Gone):
-            faults += (Crash(node, fault.at) for node in fault.nodes)
+            faults += (Crash(node, fault.at) for node in fault.nodes if departures[node] == fault.at)
         else:
             faults.append(fault)
-    return Plan(tuple(faults))
+    # Only the crash that stands for a departure may happen at that time.
+    return Plan(tuple(_avoid(faults, {node: [(at + 1, inf)] for node, at in departures.items()})))
+
+
+def draw_crashes(fault: Churn | MassRestart, plan: Plan, seed: int, nodes: int) -> list[Fault]:
+    """Return the crashes of a random fault. None of them starts a node that the rest of the plan keeps down."""
+    if isinstance(fault, Churn):
+        crashes = [crash for node in fault.nodes or range(nodes) for crash in _expand_churn(fault, node, seed)]
+    else:
+        rng = derive(seed, "faults", repr(fault))
+        chosen = sorted(rng.sample(range(nodes), max(1, nodes * fault.share // 1000)))
+        crashes = [Crash(node, fault.at + rng.randrange(fault.spread_ms + 1), fault.down_ms) for node in chosen]
+    return list(_avoid(crashes, _outages(plan)))
+
+
+def before_departures(faults: Iterable[Fault], plan: Plan) -> tuple[Fault, ...]:
+    """Return a scenario's own faults without the crashes of nodes that have left by then in the user's plan."""
+    return tuple(_avoid(faults, {node: [(at, inf)] for node, at in _departures(plan).items()}))
+
+
+def _departures(plan: Plan) -> dict[int, int]:
+    """Return the time at which each node that leaves permanently does so."""
+    latest_first = sorted((fault for fault in plan.faults if isinstance(fault, Gone)), key=lambda fault: -fault.at)
+    return {node: fault.at for fault in latest_first for node in fault.nodes}
+
+
+def _outages(plan: Plan) -> dict[int, list[tuple[int, float]]]:
+    """Return for each node the start and end of the periods in which the faults that name it keep it down."""
+    outages: dict[int, list[tuple[int, float]]] = {node: [(at, inf)] for node, at in _departures(plan).items()}
+    returns = restarts(plan)
+    for fault in plan.faults:
+        if isinstance(fault, Join):
+            outages.setdefault(fault.node, []).append((0, fault.at))
+        elif isinstance(fault, Crash | Restore | Repair):
+            later = (at for at in returns.get(fault.node, ()) if at >= fault.at)
+            end = _end(fault) if fault.down_ms else min(later, default=inf)
+            outages.setdefault(fault.node, []).append((fault.at, end))
+    return outages
+
+
+def _avoid(faults: Iterable[Fault], outages: Mapping[int, Sequence[tuple[int, float]]]) -> Iterator[Fault]:
+    """Yield the faults without the crashes that begin during an outage, and without the restarts that fall in one."""
+    for fault in faults:
+        if not isinstance(fault, Crash):
+            yield fault
+            continue
+        periods = outages.get(fault.node, ())
+        if not any(start <= fault.at < end for start, end in periods):
+            is_held = any(start <= _end(fault) < end for start, end in periods)
+            yield replace(fault, down_ms=0) if is_held else fault
 
 
 def restarts(plan: Plan) -> dict[int, list[int]]:
@@ -236,6 +282,8 @@ def apply(world: World, plan: Plan, nodes: int | None = None) -> Plan:
     start = world.now
     for fault in expanded.faults:
         _schedule(world, start, fault)
+    for node, at in _departures(plan).items():  # a scenario's own code restarts nodes too
+        world.at(start + at, partial(fault_injection.depart, world, node))
     return expanded
 
 
@@ -409,27 +457,31 @@ def _find_contradictions(plan: Plan, nodes: int) -> list[str]:
     # the time at which each node starts or restarts, or None if it stays down
     down: dict[int, int | None] = {fault.node: fault.at for fault in plan.faults if isinstance(fault, Join)}
     cuts: dict[str, int | None] = {}
+    departed = set[int]()
     churned = {node: fault for fault in plan.faults if isinstance(fault, Churn) for node in fault.nodes or range(nodes)}
     for fault in sorted(plan.faults, key=lambda fault: fault.at):
         at = fault.at
         match fault:
-            case Crash() | Restart() | Restore() | Repair() | Freeze() | Gone() | WrongClock():
-                for node in _nodes_of(fault):
-                    again = down.get(node, -1)
-                    is_down = again is None or again > at
-                    if node in churned and churned[node].at <= at < churned[node].until:
-                        wrong.append(
-                            f"{_name(fault)}: node {node} is under churn at that time, so its state is unknown"
-                        )
-                    elif isinstance(fault, Restart):
-                        if not _may_be_down(node, at, is_down=is_down, plan=plan):
-                            wrong.append(f"{_name(fault)}: node {node} is not down at that time")
-                        down.pop(node, None)
-                    elif is_down:
-                        wrong.append(f"{_name(fault)}: node {node} is down at that time")
-                    elif not isinstance(fault, Freeze | WrongClock):
-                        lasting = isinstance(fault, Crash | Restore | Repair) and fault.down_ms
-                        down[node] = at + lasting if lasting else None
+            case Gone():
+                departed.update(fault.nodes)
+            case Crash() | Restart() | Restore() | Repair() | Freeze() | WrongClock() | Join() if (
+                fault.node in departed
+            ):
+                wrong.append(f"{_name(fault)}: node {fault.node} has left permanently by then: use an earlier time")
+            case Crash() | Restart() | Restore() | Repair() | Freeze() | WrongClock():
+                node = fault.node
+                again = down.get(node, -1)
+                is_down = again is None or again > at
+                if node in churned and churned[node].at <= at < churned[node].until:
+                    wrong.append(f"{_name(fault)}: node {node} is under churn at that time, so its state is unknown")
+                elif isinstance(fault, Restart):
+                    if not _may_be_down(node, at, is_down=is_down, plan=plan):
+                        wrong.append(f"{_name(fault)}: node {node} is not down at that time")
+                    down.pop(node, None)
+                elif is_down:
+                    wrong.append(f"{_name(fault)}: node {node} is down at that time")
+                elif isinstance(fault, Crash | Restore | Repair):
+                    down[node] = at + fault.down_ms if fault.down_ms else None
             case Cut() | Heal():
                 wrong += _follow_cut(fault, cuts)
             case _:
