@@ -50,6 +50,13 @@ def count_share(nodes: int, name: str, share: float, per: int = 100) -> int:
     return int(nodes * share // per)
 
 
+def option_within(options: Options, name: str, least: int, most: int) -> int:
+    """Return an option's value, or raise UnknownScenarioError if it is out of range."""
+    if not least <= options[name] <= most:
+        raise UnknownScenarioError(f"the option {name} is {options[name]}: must be from {least} to {most} in this run")
+    return options[name]
+
+
 def _circuits(options: Options) -> LinkModel:
     """Return the Tor link model with the chosen latency."""
     return replace(TOR, latency_ms=options.get("latency_ms", TOR.latency_ms))
@@ -163,7 +170,7 @@ def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
     """Return faults that remove all bootstrap nodes permanently and later restart a third of the others within a
     minute.
 
-    The restarts are listed individually, because a MassRestart could select departed nodes and bring them back.
+    The restarts are listed individually, because a MassRestart would spend part of its share on the departed nodes.
     """
     begin = options["join_s"] * 1000 + 5 * MINUTE
     seeds = min(SEEDS, nodes - 1)
@@ -210,11 +217,18 @@ def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
 
 _COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200, "latency_ms": TOR.latency_ms}
 _SIEGE: Final = {"sybils": 400, "links": 100, "rate": 200, "latency_ms": 25, "spread": 0, "least": 1_000, "flood": 0}
-_RULES: Final = {"rules": DEFAULT_RULES, "adoption_era": 0}
+_RULES: Final = {"rules": DEFAULT_RULES, "adoption_era": 0, "rules_3_era": 0}
 _AGREE: Final = {"latency_ms": TOR.latency_ms, **_RULES}
 _ECONOMY: Final = {"sessions": 60, **_RULES}
-_SHORT_ERAS: Final = {"hour_slots": 3, "era_hours": 3, "report_slots": 6}
-"""The shortest epochs and eras, so that voters change within a short run."""
+_SHORT_ERAS: Final = {"hour_slots": 3, "era_hours": 3, "report_slots": 6, "voter_hours": 0}
+"""The shortest epochs and eras, and no waiting time for newcomers, so that voters change within a short run."""
+
+
+def _consensus(options: Options) -> Options:
+    """Return the options of a consensus scenario. It offers `voters` unless it has its own idea of who votes."""
+    has_roles = not options.keys().isdisjoint({"founders", "guests", "crooked", "lies_from"})
+    return {**_AGREE, **({} if has_roles else {"voters": 0}), **options}
+
 
 SCENARIOS: Final[Mapping[str, Scenario]] = {
     scenario.name: scenario
@@ -436,7 +450,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             )
         ),
         *(
-            Scenario(name, shows, 12 * 60, {**_AGREE, **options}, _nothing, _no_work, settle_min=0, kind="agreement")
+            Scenario(name, shows, 12 * 60, _consensus(options), _nothing, _no_work, settle_min=0, kind="agreement")
             for name, shows, options in (
                 ("agree-steady", "consensus in which every node votes", {}),
                 (
@@ -473,9 +487,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             )
         ),
         *(
-            Scenario(
-                name, shows, 60 * hours, {**_AGREE, **options}, _nothing, _no_work, 0, kind="agreement", nodes=nodes
-            )
+            Scenario(name, shows, 60 * hours, _consensus(options), _nothing, _no_work, 0, kind="agreement", nodes=nodes)
             for name, shows, nodes, hours, options in (
                 (
                     "club-nights",
@@ -523,7 +535,6 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                         "founders": 1,
                         "lies_from": 0,
                         "reports": 0,
-                        "rules_3_era": 0,
                         "strict": 0,
                         "vrf": 0,
                         **_SHORT_ERAS,

@@ -4,11 +4,11 @@ For each kind of simulation, they state which code really runs, what is replaced
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import Field, asdict, fields
+from dataclasses import Field, fields
 from typing import Any, Final
 
 from netsim.catalogue import Scenario
-from netsim.network_rules import params_from_options
+from netsim.network_rules import network_of
 from netsim.scenario_kinds import KINDS
 from node.network_spec.parameters import ALIASES, PARAMETERS
 
@@ -77,6 +77,7 @@ OPTIONS: Final[Mapping[str, str]] = {
     "strict": "1: check handovers under rules 2 against the guarantees of rules 3",
     "sybils": "number of Sybils per 100 honest nodes",
     "target_ppm": "acceptable number of lost chunks per million chunk-years",
+    "voters": "number of nodes that vote, starting with the founder (0: all); others must wait voter_hours",
     "vrf": "1: proposers use the real verifiable random function; 0: a hash, which is faster",
     "withholders": "percentage of storage nodes that pass challenges but serve corrupt data",
     "wrong": "number of nodes with a wrong clock",
@@ -181,9 +182,9 @@ def _rules(scenario: Scenario) -> dict[str, dict[str, int | str]]:
     """Return the consensus parameters that a scenario accepts as options, if it simulates slots."""
     if not KINDS[scenario.kind].has_slots:
         return {}
-    usual = asdict(params_from_options({}))
+    usual = network_of(scenario.options, scenario.nodes).to_json()["parameters"]
     return {
-        name: {"default": int(usual[name]), "means": describe_option(scenario, name)}
+        name: {"default": usual[name], "means": describe_option(scenario, name)}
         for name in PARAMETERS
         if name not in scenario.options and not (name == "leader_rule" and "rule" in scenario.options)
     }
@@ -208,6 +209,6 @@ def format_description(description: Mapping[str, Any]) -> Iterator[str]:
         yield f"  {name:<{width}} = {option['default']:<6} {option['means']}"
     if description["rules"]:
         yield ""
-        yield "Consensus parameters default to mainnet. Set them with --network FILE or as options:"
+        yield "Set the other consensus parameters with --network FILE or as options:"
     for name, rule in description["rules"].items():
         yield f"  {name:<14} = {rule['default']:<8} {rule['means']}"

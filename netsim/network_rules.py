@@ -1,23 +1,99 @@
-"""The consensus parameters of a simulation: those of mainnet, overridden by options or by a network file.
+"""The network that a simulation runs: mainnet's, changed by the scenario, a network file and options, in that order.
 
-    network file ──→ recipe options (slot_ms = 60000, …) ──→ consensus.params.Params
+    scenario, network file, options ──→ recipe options (slot_ms = 60000, …) ──→ network_of ──→ SimulatedNetwork
 
-Each parameter of node.network_spec.parameters is an option, so a replay file or command line needs no network file.
+The run, its report, `explain`, the `network create` command and a devnet all take their values from `network_of`. Every
+setting of a network file is an option, so a replay file or command line needs no network file.
 """
 
 from collections.abc import Mapping
+from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+from consensus.blocks.voter_changes import VOTERS_MAX
 from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3, Params
-from netsim.catalogue import UnknownScenarioError
+from netsim.catalogue import Scenario, UnknownScenarioError, option_within
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
-from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, create_command, differences, fitted
+from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, canonical, create_command, differences, fitted
 from node.overlay.replicas.custody import ReplicateLimits
+from node.text.console import format_count
 
 NETWORK_FILE: Final = "lucid-network "
 """The prefix of a network file."""
+
+
+@dataclass(frozen=True, slots=True)
+class SimulatedNetwork:
+    """What a run simulates of a network's specification. None stands for a value that it does not simulate."""
+
+    params: Params
+    rules: int | None
+    """The version of the rules at the genesis."""
+    rules_2_era: int | None
+    """The first era under rules 2, or None if the network keeps rules 1."""
+    rules_3_era: int | None
+    copies: int | None
+    lease_days: int | None
+    voters: int
+    """The number of nodes that vote from the genesis on. They are the first ones."""
+    admitted: int
+    """The number of other nodes that the scenario admits as voters."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the network as JSON data."""
+        values = asdict(self)
+        return {"parameters": {name: int(value) for name, value in values.pop("params").items()}, **values}
+
+
+def network_of(options: Mapping[str, int], nodes: int = 1) -> SimulatedNetwork:
+    """Return the network that a run with these options simulates. Raise UnknownScenarioError if they conflict."""
+    voters = _count_voters(options, nodes)
+    return SimulatedNetwork(
+        params_from_options(options),
+        options.get("rules"),
+        *_first_eras(options),
+        options.get("copies"),
+        options.get("lease_d"),
+        voters,
+        min(nodes - voters, options.get("admitted", options.get("guests", 0))),
+    )
+
+
+def _count_voters(options: Mapping[str, int], nodes: int) -> int:
+    if "founders" in options:
+        return option_within(options, "founders", 1, nodes)
+    if "guests" in options:
+        return nodes - option_within(options, "guests", 0, nodes - 1)
+    return option_within(options, "voters", 0, nodes) if options.get("voters") else nodes
+
+
+def _first_eras(options: Mapping[str, int]) -> tuple[int | None, int | None]:
+    """Return the first era under rules 2 and under rules 3."""
+    rules = options.get("rules", RULES_1)
+    second, third = options.get("adoption_era", 0), options.get("rules_3_era", 0)
+    if rules not in {RULES_1, RULES_2, RULES_3}:
+        raise UnknownScenarioError(f"the option rules is {rules}: must be {RULES_1}, {RULES_2} or {RULES_3}")
+    if second and rules != RULES_1:
+        raise UnknownScenarioError("adoption_era applies only to a network under rules 1: add --option rules=1")
+    if third and rules == RULES_3:
+        raise UnknownScenarioError("rules_3_era applies only to a network under earlier rules: add --option rules=2")
+    if 0 < third < second:
+        raise UnknownScenarioError("rules 3 include rules 2: rules_3_era must not be below adoption_era")
+    return 0 if rules != RULES_1 else second or third or None, 0 if rules == RULES_3 else third or None
+
+
+def settings_of(file: Path, scenario: Scenario) -> dict[str, int]:
+    """Return a network file as options, including the parameters that only the scenario would change.
+
+    The other parameters with mainnet's value are left out, so that they still follow a slot length that is set later.
+    Raise UsageError or UnavailableError.
+    """
+    options = options_of(file)
+    values = network_of(options).to_json()["parameters"]
+    options |= {name: values[name] for name, own in canonical(scenario.options).items() if values.get(name, own) != own}
+    return options | storage_options_of(file) | version_options_of(file)
 
 
 def options_of(file: Path) -> dict[str, int]:
@@ -26,12 +102,10 @@ def options_of(file: Path) -> dict[str, int]:
 
 
 def version_options_of(file: Path) -> dict[str, int]:
-    """Return the options that select a network file's version of the rules. Raise UsageError or UnavailableError."""
+    """Return the options that select a network file's versions of the rules. Raise UsageError or UnavailableError."""
     terms = load(file)[1]
-    if terms.rules_3_era == 0:
-        return {"rules": RULES_3}
-    era = terms.rules_2_era
-    return {"rules": RULES_2} if era == 0 else {"rules": RULES_1, "adoption_era": era or 0}
+    names = {RULES_2: "adoption_era", RULES_3: "rules_3_era"}
+    return {"rules": terms.genesis.rules, **{names[rules]: era for rules, era in terms.adoptions}}
 
 
 def storage_options_of(file: Path) -> dict[str, int]:
@@ -39,25 +113,6 @@ def storage_options_of(file: Path) -> dict[str, int]:
     terms = load(file)[1]
     length_ms = (terms.storage_terms.lease_epochs or 0) * epoch_ms(options_of(file))
     return {"copies": terms.storage_terms.copies, "lease_d": max(1, length_ms // 86_400_000) if length_ms else 0}
-
-
-def rules_2_era_of(options: Mapping[str, int]) -> int | None:
-    """Return the first era under rules 2, or None if the network keeps rules 1."""
-    rules = options.get("rules", RULES_1)
-    adoption = options.get("adoption_era", 0)
-    if rules not in {RULES_1, RULES_2, RULES_3}:
-        raise UnknownScenarioError(f"the option rules is {rules}: must be {RULES_1}, {RULES_2} or {RULES_3}")
-    if adoption and rules != RULES_1:
-        raise UnknownScenarioError("adoption_era applies only to a network under rules 1: add --option rules=1")
-    return 0 if rules != RULES_1 else adoption or options.get("rules_3_era") or None
-
-
-def rules_3_era_of(options: Mapping[str, int]) -> int | None:
-    """Return the first era under rules 3, or None if the network keeps earlier rules."""
-    era = options.get("rules_3_era", 0)
-    if 0 < era < options.get("adoption_era", 0):
-        raise UnknownScenarioError("rules 3 include rules 2: rules_3_era must not be below adoption_era")
-    return 0 if options.get("rules") == RULES_3 else era or None
 
 
 def params_from_options(options: Mapping[str, int]) -> Params:
@@ -74,6 +129,42 @@ def network_command(options: Mapping[str, int]) -> str:
     """Return the `network create` command for the parameters, rules and storage terms of a simulation."""
     rules = options.get("rules", DEFAULT_RULES)
     return create_command(params_from_options(options), rules, options.get("copies"), options.get("lease_d"))
+
+
+def describe_admission(whom: str, rules: int) -> str:
+    """Return how to give the vote to more nodes than the founder, who is the only voter of a new network."""
+    if rules == RULES_1:
+        return f"rules 1 admit nobody: to let {whom} vote, add --founder with the node IDs of all voters, yours first"
+    return f"admit {whom} to vote: run `lucid-node network admit ID` with their node IDs"
+
+
+def describe_voters(spec: Mapping[str, Any] | None) -> list[str]:
+    """Return the line that says whom to admit, if a result's `network_spec` has more than one voter."""
+    if not spec or spec["rules"] is None or not (others := min(spec["voters"] + spec["admitted"], VOTERS_MAX) - 1):
+        return []
+    return [describe_admission(format_count(others, "more member"), spec["rules"])]
+
+
+def describe_network(spec: Mapping[str, Any] | None) -> list[str]:
+    """Return the line that summarises a result's `network_spec`, if it has one."""
+    if not spec:
+        return []
+    parts = []
+    if spec["rules"] is not None:
+        eras = {RULES_2: spec["rules_2_era"], RULES_3: spec["rules_3_era"]}
+        parts += [
+            format_count(spec["voters"], "voter") + " at first" * bool(spec["admitted"]),
+            f"rules {spec['rules']}",
+        ]
+        parts += [f"rules {rules} from era {era}" for rules, era in eras.items() if era]
+    if spec["copies"] is not None:
+        parts.append(f"{spec['copies']} copies")
+    if (days := spec["lease_days"]) is not None:
+        parts.append(f"a lease of {format_count(days, 'day')}" if days else "no lease")
+    if spec["parameters"]:
+        changed = [f"{name}={value}" for name, value in spec["parameters"].items() if value != getattr(MAINNET, name)]
+        parts.append(f"mainnet's parameters except {', '.join(changed)}" if changed else "mainnet's parameters")
+    return [f"simulated network: {', '.join(parts)}"]
 
 
 def epoch_ms(options: Mapping[str, int]) -> int:

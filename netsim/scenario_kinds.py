@@ -18,7 +18,7 @@ from netsim.engine.checks import Check
 from netsim.engine.faults import possible_counters
 from netsim.engine.replay import InvalidReplayError, Recipe
 from netsim.engine.world import World
-from netsim.network_rules import network_command
+from netsim.network_rules import network_command, network_of
 from netsim.peers import gossip_attacks, gossip_attacks_report, report
 from netsim.peers import setup as peers
 from netsim.replicas import durability, durability_report, leases, leases_report
@@ -28,6 +28,7 @@ from netsim.results.metrics import Metric
 from netsim.results.run import Report, Run
 from netsim.results.verdict import RateFinding, conclude
 from netsim.rewards import cases, economy_report
+from node.network_spec.parameters import PARAMETERS
 from node.overlay.feeds.logs import Learned
 from node.overlay.pubsub.topics import Delivered
 from node.overlay.replica_protocol.host_messages import Stored
@@ -78,12 +79,27 @@ class WorldKind:
     """Returns the fault counters that the simulation may increment through faults that are not in the recipe's plan."""
     travels: AnimatedItem | None = None
     """The items that the report's animation shows, or None if the simulation has no frames."""
-    has_slots: bool = False
-    """Whether the consensus parameters are available as options."""
+    parameters: tuple[str, ...] = ()
+    """The consensus parameters that the simulation uses."""
+    has_signatures: bool = True
+    """Whether nodes can verify real signatures."""
     is_only_faults: Callable[[Scenario, Options], bool] = lambda _scenario, _options: False
     """Whether the fault plan is all that happens to the nodes, so that real daemons can repeat the run."""
     leaves_tape: bool = True
     """Whether a failed run writes a replay file. Otherwise its command line is enough to reproduce it."""
+
+    @property
+    def has_slots(self) -> bool:
+        """Whether the consensus parameters are available as options."""
+        return bool(self.parameters)
+
+    def network_spec(self, recipe: Recipe) -> dict[str, Any] | None:
+        """Return what a run simulates of a network's specification as JSON data, or None if that is nothing."""
+        spec = network_of(recipe.option_values(), recipe.nodes).to_json()
+        spec["parameters"] = {name: spec["parameters"][name] for name in self.parameters}
+        if spec["rules"] is None:
+            spec |= {"voters": None, "admitted": None}
+        return spec if any(spec.values()) else None
 
     def findings(self, runs: evidence.Runs) -> list[RateFinding]:
         """Return all findings of one or more results."""
@@ -97,6 +113,7 @@ class WorldKind:
             **numbers,
             **conclude(numbers, subject.events, self.findings([numbers])),
             "affected": subject._asdict(),
+            "network_spec": self.network_spec(run.recipe),
             "network_create": network_command(numbers["options"]),
         }
 
@@ -207,7 +224,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         travels=AnimatedItem(
             "chunk", "chunks", {Stored: lambda fact: bytes(fact.chunk)}, lambda made: made.measures.liars
         ),
-        has_slots=True,
+        parameters=("slot_ms", "hour_slots", "era_hours"),
     ),
     "leases": WorldKind(
         lambda recipe, recorded, _asked: leases.stage(recipe, recorded),
@@ -242,9 +259,10 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "disk_chunks": "number of replicas that fit on each disk",
             "halt_d": "days for which the chain halts after the first year",
         },
+        has_signatures=False,
     ),
     "agreement": WorldKind(
-        lambda recipe, recorded, _asked: scenarios.stage(recipe, recorded),
+        lambda recipe, recorded, asked: scenarios.stage(recipe, recorded, real_signatures=asked.real_signatures),
         KeyMetric("finality lag in epochs", scenarios.AgreementStage.behind).play,
         trials_report,
         Model(
@@ -259,7 +277,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
                 "gossip: every record is sent once to every other node, with a latency of a few round trips",
                 "witnesses: those connected to a node when it reports sign with their real keys, without challenges",
                 "payloads: empty, and valid if they match their header",
-                "newcomers: they need no proof of work, wait only if `voter_hours` is set, and sync from the genesis",
+                "newcomers: they need no proof of work, and sync from the genesis",
             ),
             (
                 "Kademlia, replicas and the execution layer",
@@ -288,7 +306,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         travels=AnimatedItem(
             "block", "blocks", {NewBlock: lambda fact: bytes(fact.block)}, lambda made: made.measures.crooked
         ),
-        has_slots=True,
+        parameters=(*PARAMETERS,),
     ),
     "economy": WorldKind(
         lambda recipe, _recorded, _asked: cases.stage(recipe),
@@ -320,11 +338,12 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         subjects.of_economy,
         evidence.of_economy,
         means={"share": "percentage of the work that the operator does"},
-        has_slots=True,
+        parameters=(*PARAMETERS,),
+        has_signatures=False,
         leaves_tape=False,
     ),
     "siege": WorldKind(
-        lambda recipe, recorded, _asked: gossip_attacks.stage(recipe, recorded),
+        lambda recipe, recorded, asked: gossip_attacks.stage(recipe, recorded, real_signatures=asked.real_signatures),
         KeyMetric("Sybil share of honest meshes", gossip_attacks.GossipAttackStage.taken, " %").play,
         gossip_attacks_report,
         Model(

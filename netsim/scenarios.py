@@ -22,14 +22,14 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.params import MAINNET, RULES_1, RULES_2
+from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3
 from netsim.catalogue import DECIMAL_OPTIONS, MINUTE, SCENARIOS, SEEDS, Scenario, UnknownScenarioError, keys_of, named
-from netsim.consensus.clubs import count_founders
-from netsim.consensus.scenarios import own_faults
+from netsim.consensus.scenarios import least_minutes, own_faults
 from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS
 from netsim.engine.faults import (
     InvalidPlanError,
     Plan,
+    before_departures,
     describe_late_fault,
     expand,
     late_faults,
@@ -39,11 +39,12 @@ from netsim.engine.faults import (
     validate_plan,
 )
 from netsim.engine.replay import Recipe
-from netsim.network_rules import params_from_options
+from netsim.network_rules import network_of, settings_of
 from netsim.scenario_kinds import KINDS
 from node.exits import UsageError
 from node.files.input_files import read_input
 from node.network_spec import parameters
+from node.network_spec.storage_terms import DEFAULT_STORAGE
 from node.text.value_parsers import decode_text
 
 __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_of", "named", "recipe"]
@@ -51,6 +52,12 @@ __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_o
 FILE_BYTES_MAX: Final = 1 << 20
 ADVERSARIES_MAX: Final = 500
 """The maximum number of adversaries per 1,000 nodes."""
+NEW_NETWORK: Final = {
+    "rules": parameters.DEFAULT_RULES,
+    "copies": DEFAULT_STORAGE.copies,
+    "lease_d": (DEFAULT_STORAGE.lease_s or 0) // 86_400,
+}
+"""The rules and storage terms of a network that is created without options."""
 _NUMBER: Final = re.compile(r"\d+|\d{0,9}\.\d{1,6}")
 
 
@@ -111,12 +118,12 @@ def recipe(
     if nodes < 2 and (scenario.name, nodes) != ("club-life", 1):
         raise UnknownScenarioError(f"a network requires at least 2 nodes, not {nodes}")
     chosen |= {key: value for key, value in fitted_defaults(scenario, nodes).items() if key not in options}
-    length = (minutes or scenario.minutes) * MINUTE
+    length = (minutes or max(scenario.minutes, least_minutes(chosen) if scenario.kind == "agreement" else 0)) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
         raise UnknownScenarioError(f"the option adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
     if wrong := scenario.links(chosen).validate():
         raise UnknownScenarioError("; ".join(wrong))
-    own = Plan(scenario.faults(nodes, chosen))
+    own = Plan(before_departures(scenario.faults(nodes, chosen), more))
     joined = chosen["join_s"] * 1000 + 3 * MINUTE if "join_s" in chosen else 0
     least = max(joined, own.end) + scenario.settle_min * MINUTE
     if length < least:
@@ -147,15 +154,46 @@ def describe_plan(what: Recipe) -> dict[str, Any]:
     plan = Plan((*(own_faults(what) if scenario.kind == "agreement" else ()), *what.plan.faults))
     faults = sorted(expand(plan, what.seed, what.nodes).faults, key=lambda fault: fault.at)
     options = what.option_values()
+    network = network_of(options, what.nodes)
     return {
         "scenario": what.scenario,
         "nodes": what.nodes,
         "duration_ms": what.duration_ms,
         "faults": [{"kind": table_of(fault), **asdict(fault)} for fault in faults if fault.at <= what.duration_ms],
         "is_whole_scenario": KINDS[scenario.kind].is_only_faults(scenario, options),
-        "founders": count_founders(what.nodes, options),
-        "parameters": asdict(params_from_options(options)),
+        "founders": network.voters,
+        "parameters": network.to_json()["parameters"],
+        "network_spec": KINDS[scenario.kind].network_spec(what),
+        "options": options,
+        "defaults": dict(scenario.options),
     }
+
+
+def with_network_file(scenario: Scenario, file: Path | None, options: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings of a network file that a scenario takes as options, overridden by the user's options.
+
+    Raise UnknownScenarioError if it takes none, and UsageError or UnavailableError for an invalid file.
+    """
+    if file is None:
+        return dict(options)
+    stated = {key: str(value) for key, value in settings_of(file, scenario).items() if _has_option(scenario, key)}
+    if not stated:
+        raise UnknownScenarioError(
+            f"{scenario.name} does not simulate consensus, so the parameters in {file} have no effect: "
+            "omit the network file"
+        )
+    if options.get("rules") == str(RULES_3):  # such a network has nothing left to adopt
+        stated = {key: value for key, value in stated.items() if key not in {"adoption_era", "rules_3_era"}}
+    return {key: value for key, value in stated.items() if key not in options} | dict(options)
+
+
+def unsimulated_settings(what: Recipe, file: Path | None) -> list[str]:
+    """Return the settings that differ from a new network's, but concern something that the scenario leaves out."""
+    scenario = named(what.scenario)
+    given = (settings_of(file, scenario) if file else {}) | what.option_values()
+    usual = asdict(MAINNET) | NEW_NETWORK
+    used = {*scenario.options, *KINDS[scenario.kind].parameters}
+    return [key for key, value in given.items() if key not in used and value != usual.get(key)]
 
 
 def fitted_defaults(scenario: Scenario, nodes: int) -> dict[str, int]:
@@ -192,12 +230,16 @@ def format_option(value: float) -> str:
     return str(int(value)) if value == int(value) else f"{value:f}".rstrip("0").rstrip(".")
 
 
+def _has_option(scenario: Scenario, key: str) -> bool:
+    return key in scenario.options or (KINDS[scenario.kind].has_slots and key in parameters.NAMES)
+
+
 def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str, Any]:
     """Return the scenario's options with the user's values. Raise UnknownScenarioError."""
     has_slots = KINDS[scenario.kind].has_slots
     given: dict[str, Any] = {}
     for key, text in options.items():
-        if key not in scenario.options and not (has_slots and key in parameters.NAMES):
+        if not _has_option(scenario, key):
             raise UnknownScenarioError(
                 (
                     f"{scenario.name} has no option {key}: its options are "
@@ -209,7 +251,9 @@ def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str,
         given[key] = parse_option(key, str(text))
     if given.get("adoption_era") or given.get("rules_3_era"):  # only a network under earlier rules can adopt them
         given.setdefault("rules", RULES_1 if given.get("adoption_era") else RULES_2)
-    own = {key: value for key, value in given.items() if key not in parameters.NAMES or (key, value) == ("rule", 0)}
+    if scenario.options.get("rule") == parameters.canonical(given).get("leader_rule") == 0:  # a row for each rule
+        given = {key: value for key, value in given.items() if key not in {"rule", "leader_rule"}}
+    own = {key: value for key, value in given.items() if key not in parameters.NAMES}
     settings = {key: value for key, value in given.items() if key not in own}
     return {**scenario.options, **own, **_parameter_options(scenario, settings)}
 

@@ -6,7 +6,7 @@ Node 0 is the founder. The faults begin with it, because rules 1 depend on it.
 from collections.abc import Sequence
 from typing import Final
 
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError
+from netsim.catalogue import MINUTE, Options, UnknownScenarioError, option_within
 from netsim.consensus.checks import LAG_EPOCHS
 from netsim.consensus.network import RosterRequest, SharedConsensusSetup
 from netsim.engine.fault_types import Crash, Cut, Fault, Gone, StepClock
@@ -21,20 +21,6 @@ BEDTIME_HOUR: Final = 10
 REBOOT_MS: Final = 2 * MINUTE
 
 
-def _within(options: Options, name: str, least: int, most: int) -> int:
-    """Return an option's value, or raise UnknownScenarioError if it is out of range."""
-    if not least <= options[name] <= most:
-        raise UnknownScenarioError(f"the option {name} is {options[name]}: must be from {least} to {most} in this run")
-    return options[name]
-
-
-def count_founders(nodes: int, options: Options) -> int:
-    """Return the number of nodes that are voters from the genesis on."""
-    if "founders" in options:
-        return _within(options, "founders", 1, nodes)
-    return nodes - _within(options, "guests", 0, nodes - 1) if "guests" in options else nodes
-
-
 def partition(name: str, at: int, for_ms: int, near: Sequence[int], far: Sequence[int]) -> tuple[Cut, Cut]:
     """Return the two cuts that separate two groups of nodes."""
     return (
@@ -45,11 +31,11 @@ def partition(name: str, at: int, for_ms: int, near: Sequence[int], far: Sequenc
 
 def nights(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return crashes that switch nodes off every day. A night that leaves no time to recover is omitted."""
-    night = _within(options, "sleep_h", 1, DAY_HOURS - 1) * HOUR_MS
+    night = option_within(options, "sleep_h", 1, DAY_HOURS - 1) * HOUR_MS
     last = ms - LAG_EPOCHS * epoch_ms(options) - night
     crashes = tuple(
         Crash(node, at, night)
-        for node in range(_within(options, "sleepers", 0, nodes))
+        for node in range(option_within(options, "sleepers", 0, nodes))
         for at in range((BEDTIME_HOUR + node * options["apart_h"]) % DAY_HOURS * HOUR_MS, last + 1, DAY_HOURS * HOUR_MS)
     )
     if options["sleepers"] and not crashes:
@@ -69,10 +55,10 @@ def departure(_nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 
 def wrong_clocks(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return faults that reboot nodes with a wrong clock after a sixth of the run, and correct it at the half."""
-    error = 1_000 * options["error_s"] * (1 if _within(options, "ahead", 0, 1) else -1)
+    error = 1_000 * options["error_s"] * (1 if option_within(options, "ahead", 0, 1) else -1)
     return tuple(
         fault
-        for node in range(_within(options, "wrong", 0, nodes) if error else 0)
+        for node in range(option_within(options, "wrong", 0, nodes) if error else 0)
         for fault in (
             Crash(node, ms // 6, REBOOT_MS),
             StepClock(node, ms // 6 + REBOOT_MS // 2, error),
@@ -106,6 +92,6 @@ def plan_changes(society: SharedConsensusSetup, ms: int, options: Options) -> No
     rng = derive(society.seed, "requests")
     founders = len(society.spec.founders)
     epochs = ms // 2 // epoch_ms(options)
-    dismissed = society.ids[: _within(options, "dismissed", 0, founders - 1)]
+    dismissed = society.ids[: option_within(options, "dismissed", 0, founders - 1)]
     society.requests += [RosterRequest(rng.randrange(epochs), node, admit=True) for node in society.ids[founders:]]
     society.requests += [RosterRequest(rng.randrange(epochs), node, admit=False) for node in dismissed]

@@ -43,13 +43,13 @@ from netsim.engine.fault_types import (
     Slow,
     StepClock,
 )
-from netsim.engine.faults import Plan, apply
+from netsim.engine.faults import Plan, apply, before_departures
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
-from netsim.engine.verify import hashed_proof, verify_hashed_proof
+from netsim.engine.verify import CachedVerify, hashed_proof, verify_hashed_proof
 from netsim.engine.world import EPOCH, World
-from netsim.network_rules import epoch_ms, params_from_options, rules_2_era_of, rules_3_era_of
+from netsim.network_rules import epoch_ms, network_of, params_from_options
 from node.overlay.machine import Machine
 
 LINKS: Final = replace(TOR, life_ms=0, silent=0, outbox_frames=4_096)
@@ -76,11 +76,11 @@ class ConsensusScenario:
 def _split(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return a two-way partition for the middle third of the run, or several shorter ones."""
     count = count_share(nodes, "share", options["share"])
-    if not count:
+    times = options["times"]
+    if not (count and times):
         return ()
     one = tuple(range(count))
     other = tuple(range(count, nodes))
-    times = max(1, options["times"])
     period = ms // 3 // times
     begins = [ms // 3 + turn * period for turn in range(times)]
     length = period if times == 1 else period // 2
@@ -170,7 +170,13 @@ class AgreementStage:
 def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
     """Return the faults that a consensus scenario adds to those in the recipe's plan."""
     options = recipe.option_values()
-    return CONSENSUS_SCENARIOS[recipe.scenario].faults(recipe.nodes, recipe.duration_ms, options)
+    faults = CONSENSUS_SCENARIOS[recipe.scenario].faults(recipe.nodes, recipe.duration_ms, options)
+    return before_departures(faults, recipe.plan)
+
+
+def least_minutes(options: Options) -> int:
+    """Return the length of the shortest run in which finality can be judged."""
+    return -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE)
 
 
 def is_only_faults(scenario: Scenario, options: Options) -> bool:
@@ -180,13 +186,12 @@ def is_only_faults(scenario: Scenario, options: Options) -> bool:
     return not (has_others or own.kills_leaders or own.is_of_links)
 
 
-def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
+def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool = False) -> AgreementStage:
     """Build a consensus simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
     options = recipe.option_values()
     sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
-    spec = replace(params_from_options(options), voter_hours=options.get("voter_hours", 0))
-    least = -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE)
+    least = least_minutes(options)
     if recipe.duration_ms < least * MINUTE:
         raise UnknownScenarioError(
             f"a consensus scenario requires at least {2 + LAG_EPOCHS} epochs: use --minutes {least} or more"
@@ -194,8 +199,11 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     for name in ("share", "dead", "lost", "down", "crooked"):
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
             raise UnknownScenarioError(f"the option {name} is {options[name]}: must be a percentage below 100")
-    founders = clubs.count_founders(nodes, options)
-    society = SharedConsensusSetup(recipe.seed, nodes, founders, spec, rules_2_era_of(options), rules_3_era_of(options))
+    spec = network_of(options, nodes)
+    founders = spec.voters
+    society = SharedConsensusSetup(recipe.seed, nodes, founders, spec.params, spec.rules_2_era, spec.rules_3_era)
+    if real_signatures:
+        society.rules = replace(society.rules, verify=CachedVerify(real=True), shared=None)
     if not options.get("vrf", 1):
         society.rules = replace(society.rules, prove=hashed_proof, verify_proof=verify_hashed_proof)
     sitting.membership(society, recipe.duration_ms, options)
@@ -293,7 +301,7 @@ def _links(scenario: ConsensusScenario, options: Options) -> LinkModel:
 def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) -> None:
     """Kill each slot's first leader just before the slot and restart it later. Stop LAG_EPOCHS before the end."""
     first = world.now
-    slot = chronicle.slot_ms
+    slot_ms = chronicle.slot_ms
     epoch = chronicle.epoch_ms
 
     def strike() -> None:
@@ -302,11 +310,10 @@ def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) 
             return
         state, slot = citizens[0].participant.next()
         drawn = citizens[0].participant.leaders(state, slot)
-        if drawn and drawn[0] != chronicle.society.spec.server:
-            victim = world.by_id[NodeId(drawn[0])]
+        if drawn and drawn[0] != chronicle.society.spec.server and (victim := world.by_id[NodeId(drawn[0])]).up:
             world.stop_node(victim.index, "it would have led")
             world.counts["leaders killed"] += 1
             world.affect("leaders killed", victim.index)
-            world.at(world.now + slot // 2, lambda: world.start(victim))
+            world.at(world.now + slot_ms // 2, lambda: world.start(victim))
 
-    world.every(slot, strike, start=world.now + epoch - 1)
+    world.every(slot_ms, strike, start=world.now + epoch - 1)

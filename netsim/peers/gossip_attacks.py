@@ -207,7 +207,7 @@ def links_of(options: Options) -> LinkModel:
     )
 
 
-def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> GossipAttackStage:
+def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool = False) -> GossipAttackStage:
     """Build a gossip attack simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
     options = recipe.option_values()
     attack = ATTACKS[recipe.scenario]
@@ -230,7 +230,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> GossipAttackStage:
     sybils = ids[recipe.nodes :]
     publishers = honest[: max(1, recipe.nodes // PUBLISHERS)]
     aimed = {"network": honest, "publishers": publishers, "one": publishers[:1]}[attack.aims]
-    verify = CachedVerify(real=False)
+    verify = CachedVerify(real=real_signatures)
     pairs = dict(zip(ids, keys, strict=True))
     speaks = int(100_000 * len(publishers) // options["rate"])
 

@@ -85,6 +85,7 @@ def merge_results(batch: Batch) -> dict[str, Any]:
         **({"verdict": INCOMPLETE} if batch.failed else {}),
         "failed_runs": batch.failed_runs(),
         "affected": sum_affected(batch.results),
+        "network_spec": first.get("network_spec"),
         "network_create": first.get("network_create"),
         "figures": {name: _estimate_to_json(one) for name, one in over.items()},
         "runs": list(batch.results),

@@ -132,7 +132,7 @@ def leaves(numbers: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, 
     for key, value in numbers.items():
         name = f"{prefix}{key}"
         if isinstance(value, Mapping):
-            if name not in {"options", "broken"}:
+            if name not in {"options", "network_spec", "broken"}:
                 yield from leaves(value, f"{name}.")
         elif isinstance(value, (int, float)) and not isinstance(value, bool) and name not in SETTINGS:
             yield name, value

@@ -14,6 +14,7 @@ from typing import Any, Final
 from netsim.catalogue import MINUTE, named
 from netsim.engine.faults import without_empty_field
 from netsim.explain import describe_option, describe_scenario
+from netsim.network_rules import describe_network, describe_voters
 from netsim.results.batch import FILE, TABLE, folder, format_interval
 from netsim.results.chart import STYLE, Figure, read, svg
 from netsim.results.comparison import format_metric, leaves
@@ -61,9 +62,20 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
             + render_list("Not modelled", data["leaves_out"]),
         ),
         "<h2>Reproduce this run</h2>" + _render_commands(numbers),
-        *([render_testnet([numbers["network_create"]])] if numbers.get("network_create") else []),
+        *([_render_network(numbers)] if numbers.get("network_create") else []),
     ]
     return document(title, parts)
+
+
+def _render_network(numbers: Mapping[str, Any]) -> str:
+    """Render the command that creates the simulated network, whom to admit, and the parameters that the run used."""
+    spec = numbers.get("network_spec")
+    parts = [render_testnet([numbers["network_create"], *(f"# {line}" for line in describe_voters(spec))])]
+    parts += [f"<p>{text(capitalise(line))}.</p>" for line in describe_network(spec)]
+    if spec and spec["parameters"]:
+        rows = [(name, f"{value:,}") for name, value in spec["parameters"].items()]
+        parts.append(render_details("Consensus parameters", render_table(("parameter", "value"), rows, 1)))
+    return "".join(parts)
 
 
 def render_testnet(commands: Sequence[str]) -> str:

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeAlias
 
 from netsim.catalogue import UnknownScenarioError, named
 from netsim.explain import describe_option
+from netsim.network_rules import describe_voters
 from netsim.results import page
 from netsim.results.batch import Batch, format_interval, key_metrics
 from netsim.results.chart import COLOURS, LETTER, WIDTH, Axis, Figure, Panel, Series
@@ -176,9 +177,18 @@ def _create_commands(numbers: Mapping[str, Any]) -> list[str]:
     return [f"{command}  # {settings}" for command, settings in commands.items()]
 
 
+def _admissions(numbers: Mapping[str, Any]) -> list[str]:
+    """Return whom to admit: once if all values agree, and otherwise for each value."""
+    lines = {describe(point["settings"]): describe_voters(point.get("network_spec")) for point in numbers["points"]}
+    first, *others = lines.values()
+    if all(other == first for other in others):
+        return first
+    return [f"with {settings}, {line}" for settings, own in lines.items() for line in own]
+
+
 def format_summary(numbers: Mapping[str, Any]) -> list[str]:
     """Return the lines for the terminal."""
-    commands = [f"{page.TESTNET}: {command}" for command in _create_commands(numbers)]
+    commands = [f"{page.TESTNET}: {command}" for command in _create_commands(numbers)] + _admissions(numbers)
     return lines_of(
         [f"{_title(numbers)}: {PHRASES[numbers['verdict']]}", *_tables(numbers), *_notes(numbers), *commands]
     )
@@ -268,6 +278,6 @@ def write(out: Path, numbers: Mapping[str, Any]) -> None:
         f"<h2>Charts</h2>{page.render_chart_grid(page.render_charts(charts))}",
         page.render_list("Evidence", _notes(numbers)),
         f"<p>Reports of the individual values: {links}.</p>",
-        page.render_testnet(_create_commands(numbers)),
+        page.render_testnet([*_create_commands(numbers), *(f"# {line}" for line in _admissions(numbers))]),
     ]
     (out / page.NAME).write_text(page.document(_title(numbers), parts), encoding="utf-8")

@@ -26,7 +26,7 @@ from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share
 from netsim.engine.replay import Recipe
-from netsim.network_rules import epoch_ms, params_from_options, rules_2_era_of
+from netsim.network_rules import epoch_ms, network_of
 from netsim.results.significance import at_least
 from netsim.rewards.behaviours import CheckedBehaviour, load_behaviours
 from netsim.rewards.economy import Economy
@@ -189,9 +189,8 @@ class EconomyStage:
     def __init__(self, recipe: Recipe, cases: Sequence[Case]) -> None:
         self.recipe = recipe
         self.cases = cases
-        options = recipe.option_values()
-        self.spec = params_from_options(options)
-        self.rules_2_era = rules_2_era_of(options)
+        self.network = network_of(recipe.option_values())
+        self.spec = self.network.params
         self.slots = recipe.duration_ms // self.spec.slot_ms
         self.begins = Economy(recipe.seed, cases[0].operators, self.spec, 1, 1).begins
         """The first slot whose leaders are selected by work. Counting starts here."""
@@ -214,7 +213,8 @@ class EconomyStage:
         load = _sessions_per_epoch(self.recipe)
         for case in self.simulations[self.played :]:
             spec = replace(self.spec, leader_rule=case.rule)
-            economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, rules_2_era=self.rules_2_era)
+            eras = {"rules_2_era": self.network.rules_2_era, "rules_3_era": self.network.rules_3_era}
+            economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, **eras)
             phases: list[list[Share]] = []
             try:
                 for until in range(0, self.slots + spec.hour_slots, spec.hour_slots):
@@ -411,7 +411,7 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
         own = tuple(Rig(rig.storage * real // 100, rig.relay * real // 100, rig.up) for rig in setups[-count:])
         percent = 100 * count / recipe.nodes
         # Rules 2 tolerate one lying witness even in a club where one node is more than a fifth of all.
-        adversaries = min(percent, ADVERSARIES_MAX) if count == 1 and rules_2_era_of(options) == 0 else percent
+        adversaries = min(percent, ADVERSARIES_MAX) if count == 1 and network_of(options).rules_2_era == 0 else percent
         made += [
             Case(strategy.name, count, adversaries, (*others[:-count], Operator("watched", own, count, strategy)))
             for strategy in (strategies[tactic - 1 : tactic] if tactic else strategies)
@@ -489,10 +489,6 @@ def stage(recipe: Recipe) -> EconomyStage:
         raise UnknownScenarioError(f"{recipe.scenario} does not simulate a network, so it accepts no faults")
     if options.get("share", 0) >= 100:
         raise UnknownScenarioError(f"the option share is {options['share']}: must be a percentage below 100")
-    if recipe.scenario in {"poot-split", "poot-baseline"} and not options["rule"]:
-        raise UnknownScenarioError(
-            f"rule must be {', '.join(f'{rule} for {rule.name.lower()}' for rule in LeaderRule)}"
-        )
     if options.get("stored_gb", 1) < 1 or options.get("away", 0) > 50:
         raise UnknownScenarioError("the option stored_gb must be at least 1, and the option away at most 50 per cent")
     if options.get("identities", 1) < 1:

@@ -95,6 +95,7 @@ class Economy:
         sessions: float,
         *,
         rules_2_era: int | None = None,
+        rules_3_era: int | None = None,
     ) -> None:
         """Create an economy. The first identity is the first founder, and `sessions` is the mean number per epoch."""
         self.seed = seed
@@ -110,7 +111,7 @@ class Economy:
         for identity in self.identities:
             if 0 < (gone := operators[identity.operator].gone_epoch * params.hour_slots) <= slots:
                 self.up[identity.rig][gone:] = bytes(slots + 1 - gone)
-        self.spec = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era)
+        self.spec = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era, rules_3_era=rules_3_era)
         self.state: State = genesis_state(self.spec, genesis_registry(nodes, {}))
         self.server = nodes[0]
         self.begins = params.hour_slots * (usual_epochs(params) // 2 + 1 + settled_epochs(params) + STATE_EPOCHS)

@@ -7,14 +7,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from netsim import network_rules
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine.faults import Plan
 from netsim.engine.replay import Recipe
 from netsim.results import sweep
 from netsim.rewards.behaviours import read_behaviours
 from netsim.scenario_kinds import KINDS
-from netsim.scenarios import from_file, recipe
+from netsim.scenarios import from_file, recipe, unsimulated_settings, with_network_file
 
 
 def read_run(
@@ -25,12 +24,11 @@ def read_run(
     The command line overrides the file.
     """
     base, table, more = load_scenario(args.scenario)
-    # A devnet takes the parameters of any scenario from a network file.
-    network = None if args.plan and not KINDS[base.kind].has_slots else args.network
-    settings = _network_options(base, network, table.get("network"), Path(args.scenario).parent)
+    file = _network_file(args, base, table)
+    options: dict[str, str] = {}
     for key, value in (*table.get("options", {}).items(), *args.option):
-        settings.pop(key, None)  # the last setting must also come after its aliases
-        settings[key] = str(value)
+        options.pop(key, None)  # the last setting must also come after its aliases
+        options[key] = str(value)
     nodes = args.nodes[0] if args.nodes else int(table.get("nodes", base.nodes))
     seed = args.seed if args.seed is not None else int(table.get("seed", 1))
     minutes = args.minutes or table.get("minutes")
@@ -39,30 +37,29 @@ def read_run(
     source = read_behaviours(args.behaviour) if args.behaviour else None
 
     def recipe_with(swept: Mapping[str, float]) -> Recipe:
-        built = recipe(
-            base, int(swept.get(sweep.NODES, nodes)), seed, minutes, settings | sweep.options_of(swept), more
-        )
+        settings = with_network_file(base, file, options | sweep.options_of(swept))
+        built = recipe(base, int(swept.get(sweep.NODES, nodes)), seed, minutes, settings, more)
         return replace(built, behaviour=args.behaviour or "", behaviour_source=source)
 
-    return base, settings, more, recipe_with
+    return base, with_network_file(base, file, options), more, recipe_with
 
 
-def _network_options(base: Scenario, asked: str | None, written: str | None, beside: Path) -> dict[str, str]:
-    """Return a network file's settings as options. A path in a scenario file is relative to that file."""
-    file = Path(asked) if asked else beside / written if written else None
-    if file is None:
-        return {}
-    has_slots = KINDS[base.kind].has_slots
-    if not has_slots and "copies" not in base.options:
-        raise UnknownScenarioError(
-            f"{base.name} does not simulate consensus, so the parameters in {file} have no effect: "
-            "omit the network file"
-        )
-    options = network_rules.options_of(file) if has_slots else {}
-    options |= {key: value for key, value in network_rules.storage_options_of(file).items() if key in base.options}
-    if "rules" in base.options:
-        options |= network_rules.version_options_of(file)
-    return {key: str(value) for key, value in options.items()}
+def describe_unsimulated(args: argparse.Namespace, what: Recipe) -> list[str]:
+    """Return a warning that names the inputs for which a scenario has no use, if there are any."""
+    base, table, _ = load_scenario(args.scenario)
+    names = unsimulated_settings(what, _network_file(args, base, table))
+    if args.real_signatures and not KINDS[base.kind].has_signatures:
+        names.append("--real-signatures")
+    return [f"{base.name} does not simulate these settings, so they have no effect: {', '.join(names)}"] * bool(names)
+
+
+def _network_file(args: argparse.Namespace, base: Scenario, table: Mapping[str, Any]) -> Path | None:
+    """Return the network file of a run. A path in a scenario file is relative to that file."""
+    # A devnet takes the parameters of any scenario from a network file.
+    if args.network and (KINDS[base.kind].has_slots or not args.plan):
+        return Path(args.network)
+    written: str = table.get("network", "")
+    return Path(args.scenario).parent / written if written else None
 
 
 def command_of(scenario: str, what: Recipe, settings: Mapping[str, str]) -> str:

@@ -4,9 +4,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from consensus.ids import Millis, NodeId
-from consensus.params import LeaderRule
+from consensus.params import LeaderRule, Params
+from consensus.replicas.terms import StorageTerms
 from consensus.signing import KeyPair
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms, seal_terms, write_file
+from node.network_spec.parameters import timing_of
 
 
 def network_file(
@@ -32,4 +34,21 @@ def network_file(
             [],
         )
     )
+    return path
+
+
+def network_file_with(
+    path: Path, params: Params, *, rules: int, adoption_era: int, rules_3_era: int, copies: int, lease_d: int
+) -> Path:
+    """Write a network file with any parameters, rules and storage terms."""
+    author = KeyPair.from_seed(bytes(32))
+    node = NodeId(author.public)
+    timing = timing_of(params, Mode.SANDBOX)
+    created = Millis(1_767_225_600_000)
+    genesis = Genesis("ours", Mode.SANDBOX, node, created, timing, params.leader_rule, (node,), 0, Carrier.TOR, rules)
+    storage = StorageTerms(copies, lease_d * 86_400_000 // (params.slot_ms * params.hour_slots))
+    terms = NetworkTerms(
+        genesis, 1, created, (), adoption_era=adoption_era, adoption_3_era=rules_3_era, storage=storage
+    )
+    path.write_text(write_file(seal_terms(terms, author), []))
     return path

@@ -1,6 +1,7 @@
 """Fault plans: parsing, validation, expansion and execution."""
 
 from dataclasses import replace
+from random import Random
 
 import pytest
 from hypothesis import given, settings
@@ -19,13 +20,18 @@ from netsim.engine.fault_types import (
     FullDisk,
     Gone,
     Heal,
+    Join,
     MassRestart,
     Restart,
     Restore,
     Slow,
     StepClock,
+    WrongClock,
 )
 from netsim.engine.faults import InvalidPlanError, Plan, apply, expand, format_fault, parse, validate_plan
+from netsim.engine.world import Started, Stopped
+from netsim.scenario_kinds import Instrumentation, kind_of
+from netsim.scenarios import describe_plan, named, recipe
 from tests.examples import examples
 from tests.netsim.toys import Stage, digest_of
 
@@ -97,7 +103,9 @@ def test_malformed_plan_is_rejected_with_message(text: str, sentence: str) -> No
         ([Restart(0, 5)], "node 0 is not down at that time"),
         ([Crash(0, 5), Restart(0, 4)], "node 0 is not down at that time"),
         ([Crash(0, 5, 10), Restart(0, 20)], "node 0 is not down at that time"),
-        ([Gone((0, 1), 3), Freeze(1, 4, 10)], "node 1 is down at that time"),
+        ([Gone((0, 1), 3), Freeze(1, 4, 10)], "node 1 has left permanently"),
+        ([Gone((0, 1), 3), Restart(1, 4)], "node 1 has left permanently"),
+        ([Gone((1,), 3), Join(1, 4)], "node 1 has left permanently"),
         ([Gone((), 3)], "nodes must not be empty"),
         ([Freeze(0, 0, 0)], "for_ms must be above 0"),
         ([FullDisk(0, 0, -1)], "must not be negative"),
@@ -197,6 +205,96 @@ def test_every_fault_happens_on_schedule() -> None:
     assert (nodes[1].up, nodes[1].records) == (False, {})
     stage.world.run(200_000)
     assert (nodes[0].up, nodes[1].up) == (False, True)
+
+
+def test_random_crashes_do_not_end_a_planned_outage() -> None:
+    planned = (Crash(0, 10), Crash(1, 10, 50_000), Crash(2, 10), Restart(2, 150_000))
+    stage = Stage(NODES)
+    apply(stage.world, Plan((*planned, Churn(1_000, 100_000, 2_000, 2_000), MassRestart(5, 1000, 500))))
+    starts = []
+    stage.world.on_fact(Started, lambda now, index, _fact: starts.append((index, now)))
+    stage.world.run(200_000)
+    returns = [min((now for index, now in starts if index == node and now > 10), default=None) for node in range(4)]
+    assert returns == [None, 50_010, 150_000, 505]
+
+
+def random_fault(rng: Random) -> Fault:
+    """Draw a fault on a coarse grid of times, so that many begin or end at the same moment."""
+    node, at, span = rng.randrange(NODES), 1_000 * rng.randrange(12), 1_000 * rng.randint(1, 6)
+    return rng.choice(
+        (
+            Gone((node,), at),
+            Crash(node, at, rng.choice((0, span))),
+            Restart(node, at),
+            Restore(node, at, span),
+            Freeze(node, at, span),
+            FullDisk(node, at, span),
+            WrongClock(node, at, 5_000, span),
+            MassRestart(at, 800, span, rng.choice((0, span))),
+            Churn(at, at + span, 500, 1_000),
+        )
+    )
+
+
+def test_departed_node_stays_away_under_random_combinations_of_faults() -> None:
+    left_while_down = 0
+    for seed in range(300):
+        rng = Random(seed)
+        plan = valid_plan([random_fault(rng) for _ in range(10)])
+        departures = sorted((fault.at, fault.nodes[0]) for fault in plan.faults if isinstance(fault, Gone))
+        world = Stage(NODES).world
+        faults = apply(world, plan).faults
+        lives = {}
+        for at, node in departures:
+            world.run(max(0, at - 1))
+            left_while_down += not world.nodes[node].up
+            world.run(at)
+            lives.setdefault(node, world.nodes[node].life)
+            # A devnet has only the expanded plan.
+            crashes = [fault for fault in faults if isinstance(fault, Crash) and fault.node == node]
+            assert all(crash.at + crash.down_ms <= at for crash in crashes), (seed, plan)
+        world.run(30_000)
+        assert all(world.nodes[node].life == life and not world.nodes[node].up for node, life in lives.items()), seed
+    assert left_while_down > 30
+
+
+SHORT = {"slot_s": "600", "hour_slots": "3"}
+
+
+@pytest.mark.component
+@pytest.mark.parametrize(
+    ("name", "minutes", "options", "departure"),
+    [
+        ("agree-churn", 240, {**SHORT, "down": "50"}, Gone((2,), 600_000)),  # before the churn
+        ("agree-churn", 240, {**SHORT, "down": "50"}, Gone((2,), 3_600_000)),
+        ("agree-leaderless", 240, SHORT, Gone((1, 2), 3_600_000)),
+        ("agree-dead", 240, {**SHORT, "dead": "25"}, Gone((3,), 3_600_000)),  # it has already failed
+        ("club-nights", 2_700, {"slot_s": "3600", "hour_slots": "3"}, Gone((0,), 3_600_000)),
+        ("club-nights", 2_700, {"slot_s": "3600", "hour_slots": "3"}, Gone((0,), 12 * 3_600_000)),  # asleep
+        ("club-clocks", 240, SHORT, Gone((0,), 600_000)),
+    ],
+)
+def test_node_leaves_a_scenario_that_would_restart_it(name, minutes, options, departure) -> None:
+    what = recipe(named(name), 4, 1, minutes, options, Plan((departure,)))
+    world = kind_of(name).stage(what, (), Instrumentation()).world
+    begun = world.now
+    world.run(begun + departure.at)
+    lives = [world.nodes[node].life for node in departure.nodes]
+    world.run(begun + what.duration_ms)
+    assert [(world.nodes[node].life, world.nodes[node].up) for node in departure.nodes] == [(n, False) for n in lives]
+    own = [fault for fault in describe_plan(what)["faults"] if fault["kind"] == "crash"]
+    assert all(one["at"] + one["down_ms"] <= departure.at for one in own if one["node"] in departure.nodes)
+
+
+@pytest.mark.component
+def test_killed_leader_stays_down_for_half_a_slot() -> None:
+    what = recipe(named("agree-leaderless"), 4, 1, 60, {"hour_slots": "3"}, Plan())
+    world = kind_of(what.scenario).stage(what, (), Instrumentation()).world
+    stops, outages = {}, set()
+    world.on_fact(Stopped, lambda now, index, _fact: stops.update({index: now}))
+    world.on_fact(Started, lambda now, index, _fact: index in stops and outages.add(now - stops[index]))
+    world.run(world.now + what.duration_ms)
+    assert outages == {60_000}
 
 
 NODE, AT = st.integers(0, NODES - 1), st.integers(0, 50_000)
