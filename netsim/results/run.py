@@ -15,6 +15,7 @@ from netsim.results import png
 from netsim.results.chart import Figure, svg
 from netsim.results.lines import SummaryItem
 from netsim.results.verdict import PHRASES, describe_evidence, verdict_of
+from node.text.spreadsheets import defuse_formulas
 
 RESULT: Final = "result.json"
 
@@ -102,9 +103,11 @@ def table(path: Path, rows: Sequence[Mapping[str, Any]]) -> None:
     """Write rows as CSV with their keys as the header. Without rows, the file is empty."""
     with path.open("w", newline="", encoding="utf-8") as out:
         if rows:
-            writer = csv.DictWriter(out, rows[0].keys())
-            writer.writeheader()
-            writer.writerows(rows)
+            names = [*rows[0]]
+            lines = (names, *([row.get(name) for name in names] for row in rows))
+            csv.writer(out).writerows(
+                [defuse_formulas(cell) if isinstance(cell, str) else cell for cell in line] for line in lines
+            )
 
 
 def capitalise(sentence: str) -> str:

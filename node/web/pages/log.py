@@ -4,7 +4,6 @@ import codecs
 import csv
 import io
 import json
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Final
 
@@ -16,6 +15,7 @@ from node.admin_log.search import LogQuery, search_log
 from node.admin_log.verification import verify_folder
 from node.exits import UsageError
 from node.home.data_directory import Home
+from node.text.spreadsheets import defuse_formulas
 from node.web.accounts import Scope
 from node.web.auth import needs
 from node.web.daemon_client import DaemonClientDep
@@ -107,11 +107,7 @@ def _table(request: Request, home: Home, query: LogQuery) -> Iterator[bytes]:
 def _rows(rows: Iterable[Iterable[str]]) -> bytes:
     """Encode rows so that a spreadsheet runs no cell as a formula, even if it splits them at semicolons or tabs."""
     text = io.StringIO()
-    safe = (
-        [re.sub(r"(^|[;\t\r\n])(?=[\s\"]*[-=+@\uff1d\uff0b\uff0d\uff20])", r"\1'", cell) for cell in row]
-        for row in rows
-    )
-    csv.writer(text, quoting=csv.QUOTE_ALL).writerows(safe)
+    csv.writer(text, quoting=csv.QUOTE_ALL).writerows(map(defuse_formulas, row) for row in rows)
     return text.getvalue().encode(errors="replace")
 
 
