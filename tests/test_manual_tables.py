@@ -9,11 +9,14 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
+from eth_utils import to_checksum_address
 
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule, Params, settled_epochs
 from consensus.rewards.reward import paid_slots
+from node.chain.execution.genesis import ADDRESSES
 from node.daemon.context import limits_of
+from node.libp2p.swarm import COMPRESSION, FRAME_PROTOCOLS, IDENTIFY, PING
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import ADMISSION_BITS, TIMINGS, Carrier, Genesis, Mode, NetworkTerms
 from node.network_spec.timeline import calendar_of
@@ -135,3 +138,16 @@ def test_groups_of_packages_match_architecture_page() -> None:
     picture = ARCHITECTURE.partition("┌")[2].partition("└")[0]
     groups = [sorted(re.findall(r"\w+", group.partition("\n")[2])) for group in picture.split("├")]
     assert groups == [sorted(layer.split(" : ")) for layer in layers]
+
+
+def test_each_contract_is_listed_with_its_address() -> None:
+    listed = table((ROOT / "docs/internals/formats/chain.md").read_text(), "contract")
+    assert listed == [[f"`{name}`", f"`{to_checksum_address(address)}`"] for name, address in ADDRESSES.items()]
+    in_solidity = re.findall(r"0x\w{40}", (ROOT / "contracts/src/At.sol").read_text())
+    assert [address.strip("`") for _, address in listed] == in_solidity
+
+
+def test_each_protocol_of_a_connection_is_listed() -> None:
+    rows = table((ROOT / "docs/internals/formats/messages.md").read_text(), "protocol")
+    listed = {name for row in rows for name in re.findall(r"`(.+?)`", row[0])}
+    assert {IDENTIFY, PING, COMPRESSION, *FRAME_PROTOCOLS} <= listed

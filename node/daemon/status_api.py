@@ -31,6 +31,7 @@ from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_exclusion import is_excluded
 from node.overlay.feeds.entries import LogName
 from node.overlay.peer import Peer
+from node.overlay.wire import format_peer_id
 from node.sessions.calls import (
     ANCHORS,
     CHAIN_SESSIONS,
@@ -114,13 +115,17 @@ class StatusApi:
         agreement = self._daemon.peer.agreement
         current, outdated = daemon.presence.holder_versions()
         traffic = daemon.swarm.traffic()
+        addresses = [format_multiaddr(address) for address in daemon.addresses]
+        peer_id = format_peer_id(daemon.me)
         return {
             "node": daemon.me.hex(),
             "network": daemon.terms.genesis.name,
             "network_id": daemon.network.hex(),
             "mode": daemon.terms.genesis.mode.name.lower(),
             "hour": daemon.calendar.epoch(daemon.host.clock.now()),
-            "addresses": [format_multiaddr(address) for address in daemon.addresses],
+            "addresses": addresses,
+            "peer_id": peer_id,
+            "libp2p_addresses": [f"{address}/p2p/{peer_id}" for address in addresses],
             "chain": None
             if agreement is None
             else chain_status(

@@ -127,6 +127,8 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     mode: Annotated[str, "`mainnet`, `sandbox`, `devnet`, or `standalone` without a network."]
     hour: Annotated[int, "The current epoch."]
     addresses: list[str]
+    peer_id: NotRequired[Annotated[str, "The node ID in libp2p's notation. Absent without a network."]]
+    libp2p_addresses: NotRequired[Annotated[list[str], "The addresses with the peer ID, as libp2p dials them."]]
     chain: Annotated[ChainStatus | None, "Null if the network has no chain."]
     account: OwnBalances | None
     transactions_waiting: Annotated[int, "Transactions in the mempool."]

@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from node.overlay.protobufs import MESSAGE, RPC, check_count, check_size, parse_protobuf
+from node.text.base58 import encode_base58
 
 SEQNO_BYTES: Final = 8
 SIGNATURE_BYTES: Final = 64
@@ -106,6 +107,11 @@ def public_key_pb(node: NodeId) -> bytes:
 def peer_id(node: NodeId) -> bytes:
     """Return a node's 38-byte libp2p peer ID: the identity multihash of its encoded public key."""
     return _ID_HEAD + node
+
+
+def format_peer_id(node: NodeId) -> str:
+    """Return a node's peer ID as libp2p writes it: 12D3KooW…"""
+    return encode_base58(peer_id(node))
 
 
 def node_id(peer: bytes) -> NodeId:

@@ -12,10 +12,10 @@ from typing import Final
 
 from consensus.ids import Address
 from node.exits import ErrorId, UsageError
+from node.text.base58 import DIGITS, encode_base58
 from node.text.value_parsers import has_bad_checksum, line
 
 PREFIX: Final = b"\x41"
-_DIGITS: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 _CHECK_BYTES: Final = 4
 _SHOWN_MAX: Final = 80
 """The number of input characters that an error message repeats."""
@@ -24,12 +24,7 @@ _SHOWN_MAX: Final = 80
 def format_address(address: Address) -> str:
     """Format an address in base58 (T…), as wallets show it."""
     body = PREFIX + address
-    number = int.from_bytes(body + _check(body), "big")
-    text = ""
-    while number:
-        number, digit = divmod(number, 58)
-        text = _DIGITS[digit] + text
-    return text
+    return encode_base58(body + _check(body))
 
 
 def parse(text: str) -> Address:
@@ -43,14 +38,14 @@ def parse(text: str) -> Address:
                 ErrorId.ADDRESS_CHECKSUM,
             )
         return Address(bytes.fromhex(match[1]))
-    if not re.fullmatch(f"T[{_DIGITS}]{{33}}", plain):
+    if not re.fullmatch(f"T[{DIGITS}]{{33}}", plain):
         raise UsageError(
             f"{shown} is not a TRON address, which is T followed by 33 letters and digits: {_fault(plain)}",
             ErrorId.TRON_ADDRESS_INVALID,
         )
     number = 0
     for letter in plain:
-        number = 58 * number + _DIGITS.index(letter)
+        number = 58 * number + DIGITS.index(letter)
     data = number.to_bytes(25, "big")  # 34 digits that start with T always fit
     body = data[:-_CHECK_BYTES]
     check = data[-_CHECK_BYTES:]
@@ -85,7 +80,7 @@ def _plain(text: str) -> str:
 
 
 def _fault(plain: str) -> str:
-    if wrong := sorted(set(plain) - set(_DIGITS)):
+    if wrong := sorted(set(plain) - set(DIGITS)):
         return f"{wrong[0]!r} is not allowed"
     return "copy the whole address" if plain.startswith("T") else "it does not start with T"
 

@@ -162,6 +162,7 @@ def _detail_lines(home: Home, status: NodeStatus) -> Iterator[str]:
     """Yield the lines of --verbose, none of which reports a problem."""
     if status["running"]:
         yield from (f"address    {address}" for address in status["addresses"])
+        yield from (f"libp2p     {address}" for address in status.get("libp2p_addresses", ()))
         if status["network"]:
             yield from _network_details(status, _epoch_formatter(home, status))
     if _has_network(status):

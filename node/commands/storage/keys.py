@@ -7,6 +7,7 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
+from consensus.ids import NodeId
 from node.appliance import recovery
 from node.backup.passphrase import replace_passphrase
 from node.commands.backups.reminders import describe_login_start
@@ -16,6 +17,7 @@ from node.exits import DONE, NO, ErrorId, UnavailableError, UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home, passphrase_file
 from node.jobs.start_at_login import unlock_at_login
+from node.overlay.wire import format_peer_id
 from node.sessions.keys.key_export import (
     check_stored_sessions,
     export,
@@ -54,7 +56,9 @@ def show_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     secrets = unlock(home, args.passphrase_file)
     digits = fingerprint(secrets.identity.public)
-    print_keys(home, secrets, console, {"fingerprint": digits})
+    peer_id = format_peer_id(NodeId(secrets.identity.public))
+    print_keys(home, secrets, console, {"fingerprint": digits, "peer_id": peer_id})
+    console.say(f"  libp2p    {peer_id}")
     console.say(f"Fingerprint for auditors: {digits}")
     return DONE
 

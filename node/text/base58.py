@@ -1,0 +1,15 @@
+"""Base58 with Bitcoin's alphabet, in which TRON addresses and libp2p peer IDs are written."""
+
+from typing import Final
+
+DIGITS: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
+
+
+def encode_base58(data: bytes) -> str:
+    """Encode bytes as one number, after a digit for each leading zero byte."""
+    number = int.from_bytes(data, "big")
+    text = ""
+    while number:
+        number, digit = divmod(number, 58)
+        text = DIGITS[digit] + text
+    return DIGITS[0] * (len(data) - len(data.lstrip(b"\0"))) + text
