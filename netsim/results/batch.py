@@ -18,7 +18,7 @@ from netsim.scenario_kinds import kind_of
 
 FILE: Final = "seeds.json"
 TABLE: Final = "runs.csv"
-MACHINE: Final = frozenset({"wall_s", "cpu_s", "peak_mb", "events_per_s"})
+MACHINE: Final = frozenset({"wall_s", "cpu_s", "peak_mb", "events_per_s", "slots_per_s"})
 """The metrics that depend on the computer and differ in every run."""
 _RUN_COLUMNS: Final = dict.fromkeys(("seed", "verdict", "check", "error", "digest"))
 
