@@ -23,6 +23,7 @@ from consensus.records import unpack
 from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING, verify
 from tests.consensus.worlds import FULL, NETWORK, ChainBuilder
+from tests.seeds import each_seed
 from tests.vectors.club_proofs import describe_verdict
 from tests.vectors.stored import vector
 
@@ -180,7 +181,7 @@ def test_friends_need_their_sponsor_only_until_the_second_handover():
     assert_provable(club)
 
 
-@pytest.mark.parametrize("seed", cases(range(20), quick={3, 4}))
+@pytest.mark.parametrize("seed", [*cases(range(5), quick={3, 4}), *each_seed(5, 3, pytest.mark.long)])
 def test_blocks_of_the_growth_are_provable_from_every_earlier_voter_set_although_votes_are_late(seed):
     rng = random.Random(seed)
     club = club_of(1, 2, replace(DEVNET, era_hours=5))

@@ -39,6 +39,7 @@ from netsim.engine.fault_types import (
 from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.scenarios import recipe
 from node.overlay.consensus import clocks
+from tests.seeds import seed_ranges
 
 pytestmark = pytest.mark.component
 
@@ -271,7 +272,9 @@ def test_random_clubs_are_safe_and_recover(capsys: pytest.CaptureFixture[str]) -
 
 
 @pytest.mark.long
-def test_thousand_random_clubs_are_safe_and_meet_every_kind_of_event() -> None:
-    failed, happened = run_clubs(range(1, 1_001), lambda _result: None)
+@pytest.mark.parametrize("seeds", seed_ranges(1, 150))
+def test_many_random_clubs_are_safe_and_meet_every_kind_of_event(seeds: range) -> None:
+    failed, happened = run_clubs(seeds, lambda _result: None)
     assert failed == []
-    assert all(happened.values()), happened
+    if seeds.start == 1:  # another range may miss a rare event by chance
+        assert all(happened.values()), happened

@@ -30,6 +30,7 @@ from tests.page.alterations import INCONSISTENT, INTACT, ROUND, UNPLAYABLE, alte
 from tests.page.build import PAGE
 from tests.page.verifiers import as_on_page, call_script, excerpt_verdict
 from tests.pipeline.excerpts import PHRASE, files_of, opened
+from tests.seeds import seed_ranges
 
 pytestmark = pytest.mark.component
 
@@ -191,9 +192,9 @@ def test_verifiers_agree_on_every_kind_of_change(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
-def test_verifiers_agree_on_2000_altered_files(tmp_path: Path) -> None:
-    check_agreement(range(len(ROUND), len(ROUND) + 2000), tmp_path)
+@pytest.mark.parametrize("numbers", seed_ranges(len(ROUND), len(ROUND)))
+def test_verifiers_agree_on_further_altered_files(numbers: range, tmp_path: Path) -> None:
+    check_agreement(numbers, tmp_path)
 
 
 def test_verifier_that_omits_a_check_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -41,6 +41,7 @@ from tests.pipeline.excerpts import PHRASE, Sample, altered, disclosures, reseal
 from tests.pipeline.packagings import playable, zipped
 from tests.pipeline.sessions import archived, retold
 from tests.pipeline.speaker import sound_server
+from tests.seeds import seed_ranges
 from tests.system.accessibility import AXE, AXE_VIOLATIONS
 from tests.system.scenes import LOWER, SCROLLED
 from tests.vectors.stored import FOLDER, vector
@@ -98,11 +99,10 @@ async def check_agreement(seeds: range, *pages: Browser) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("first_seed", range(0, 2000, 400))
-async def test_python_and_both_browsers_agree_on_2000_altered_excerpts(first_seed: int) -> None:
+@pytest.mark.parametrize("seeds", seed_ranges(0, 400))
+async def test_python_and_both_browsers_agree_on_altered_excerpts(seeds: range) -> None:
     async with browser("chromium") as chromium, browser("firefox") as firefox:
-        await check_agreement(range(first_seed, first_seed + 400), chromium, firefox)
+        await check_agreement(seeds, chromium, firefox)
 
 
 @pytest.mark.component

@@ -21,6 +21,7 @@ from tests.node.proofs.long_recordings import record_desktop
 from tests.page.alterations import flipped
 from tests.pipeline.packagings import zipped
 from tests.pipeline.sessions import archived
+from tests.seeds import seed_ranges
 from tests.vectors.stored import FOLDER
 
 pytestmark = pytest.mark.component
@@ -61,7 +62,7 @@ def accepted(files: dict[str, bytes], directory: Path) -> tuple[bool, bool]:
     return by_lucid, True
 
 
-@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 9), marks=pytest.mark.long)], ids=["sample", "all"])
+@pytest.mark.parametrize("seeds", [range(1), *seed_ranges(1, 3, pytest.mark.long)])
 def test_both_refuse_changed_exhibits(seeds: range, tmp_path: Path) -> None:
     session, excerpt = golden_files("session.zip"), golden_files("excerpt.zip")
     for files, other in (session, excerpt), (excerpt, session):
@@ -72,7 +73,7 @@ def test_both_refuse_changed_exhibits(seeds: range, tmp_path: Path) -> None:
                 assert accepted(files | {name: changed}, tmp_path) == (False, False), f"{kind}, seed {seed}"
 
 
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 20), marks=pytest.mark.long)], ids=["sample", "all"])
+@pytest.mark.parametrize("seeds", [range(2), *seed_ranges(2, 6, pytest.mark.long)])
 def test_both_derive_the_same_video_from_other_recordings(seeds: range, tmp_path: Path) -> None:
     for seed in seeds:
         rng = random.Random(seed)

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from tests.page.build import NODE
+from tests.seeds import seed_ranges
 from tests.viewer.build import bundle_script
 
 pytestmark = pytest.mark.component
@@ -41,9 +42,9 @@ def random_visit(seed, options, gestures):
     return options | {"rests": draw.choices([0, 100, 1500], k=36)}, rounds
 
 
-@pytest.mark.parametrize("seeds", [25, pytest.param(400, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(25), *seed_ranges(25, 100, pytest.mark.long)])
 def test_no_paste_delivers_another_text(play, seeds):
-    play([random_visit(seed, options, GESTURES + RARE_GESTURES) for seed in range(seeds) for options in BROWSERS])
+    play([random_visit(seed, options, GESTURES + RARE_GESTURES) for seed in seeds for options in BROWSERS])
 
 
 def test_browser_that_reports_copies_asks_nothing(play):

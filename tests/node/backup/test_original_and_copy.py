@@ -12,6 +12,7 @@ from node.backup_destinations.registry import load_receipts
 from node.exits import UnavailableError
 from node.home.trial_restore import is_assumed_replacement
 from tests.node.backup.machines import Machine, move_away
+from tests.seeds import each_seed
 
 pytestmark = pytest.mark.component
 
@@ -104,7 +105,7 @@ def test_random_operations(machine: Machine) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.parametrize("seed", each_seed(1, 4))
 def test_many_random_operations(machine: Machine, seed: int) -> None:
     Pair(machine, seed).play(random_actions(seed, 14))
 

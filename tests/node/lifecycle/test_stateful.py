@@ -15,6 +15,7 @@ from tests.node.backup.machines import Machine
 from tests.node.backup.servers import KEYS, bucket, rclone
 from tests.node.lifecycle.model import ACTIONS, Owner
 from tests.node.lifecycle.unattended import UNATTENDED_ACTIONS, AbsentOwner
+from tests.seeds import each_seed
 
 pytestmark = pytest.mark.component
 
@@ -103,7 +104,7 @@ def test_random_actions_find_a_planted_fault(new_owner, monkeypatch, fault):
 
 @pytest.mark.long
 @pytest.mark.parametrize("destination", ["directory", "s3"])
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", each_seed(0, 4))
 def test_many_random_actions(new_owner, destination, seed):
     play(owner := new_owner(destination, seed), shuffled(seed, 2))
     assert owner.deleted
@@ -132,7 +133,7 @@ def test_unattended_disks_reveal_a_planted_fault(absent_owner, monkeypatch, faul
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", each_seed(0, 3))
 def test_many_unattended_disks(absent_owner, seed):
     play(owner := absent_owner(seed), shuffled(seed, 2, UNATTENDED_ACTIONS))
     assert owner.deleted

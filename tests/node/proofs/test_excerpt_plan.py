@@ -23,6 +23,7 @@ from pipeline.stream import Stream
 from tests.node.proofs.long_recordings import FIRST_FRAME_MS, ORIGIN, marker, markers, opened, record_desktop
 from tests.pipeline import excerpts
 from tests.pipeline.sessions import archived, keys, retold
+from tests.seeds import each_seed
 
 pytestmark = pytest.mark.component
 SECONDS = 150
@@ -107,7 +108,7 @@ def random_spans(rng, count, longest_s):
 
 
 @pytest.mark.parametrize("cut_points", [True, False])
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 7))])
+@pytest.mark.parametrize("seed", [0, *each_seed(1, 2, pytest.mark.long)])
 def test_no_withheld_secret_is_in_the_decrypted_export(seed, cut_points):
     made, rng = random_recording(seed, cut_points), random.Random(seed)
     exported = 0

@@ -20,6 +20,7 @@ from node.sessions.storage.replica_disk import GLITCH_WINDOW_S, GLITCHES, MOVE_F
 from node.sessions.storage.replica_move import move_replicas
 from node.store.chunks.replicas import MARKER, MOVED_FILE
 from tests.node.sessions.volunteer_world import OWNER, VOLUNTEER, VolunteerWorld
+from tests.seeds import seed_ranges
 
 pytestmark = pytest.mark.component
 
@@ -60,7 +61,7 @@ def fail_on(patches, name, *functions):
         patches.setattr(owner, attribute, failing)
 
 
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 20), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(2), *seed_ranges(2, 6, pytest.mark.long)])
 def test_random_faults_of_mounted_disks(tmp_path, seeds):
     module = ("-m", "tests.node.sessions.mount_sequence", tmp_path, *map(str, seeds))
     command = ["unshare", "--map-root-user", "--mount", sys.executable, *module]
