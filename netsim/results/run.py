@@ -11,6 +11,7 @@ from netsim.engine.checks import Broken
 from netsim.engine.faults import format_fault
 from netsim.engine.replay import Recipe
 from netsim.engine.world import World
+from netsim.network_rules import describe_network, describe_voters
 from netsim.results import png
 from netsim.results.chart import Figure, svg
 from netsim.results.lines import SummaryItem
@@ -82,7 +83,9 @@ def write(folder: Path, report: Report, stage: Any, run: Run, numbers: Mapping[s
         table(folder / name, rows)
     text = report.markdown(numbers, run, write_charts(folder, report.figures(stage)))
     evidence = "".join(f"- {line}\n" for line in describe_evidence(numbers))
-    testnet = f"To create a network with these parameters:\n\n    {numbers['network_create']}\n"
+    spec = numbers["network_spec"]
+    create = f"To create a network with these parameters:\n\n    {numbers['network_create']}"
+    testnet = "\n\n".join(map(capitalise, (*describe_network(spec), create, *describe_voters(spec)))) + "\n"
     (folder / "report.md").write_text(f"{text}\nEvidence:\n\n{evidence}\n{testnet}", encoding="utf-8")
 
 
