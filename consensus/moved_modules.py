@@ -16,6 +16,7 @@ netsim -> netsim: explaining=explain hunting=fuzz kinds=scenario_kinds law=netwo
 netsim -> netsim.consensus: agreement=network parliament=scenarios parliament_report=report
 netsim -> netsim.engine: agenda=event_queue checks circuits clocks faults hazards=fault_injection links nodes seeds
     tape=replay verify world
+netsim -> netsim.forecast: whatif_report=report
 netsim -> netsim.peers: adversaries expectations figures flooding=gossip_attack_nodes measures=metrics overlay=setup
     report siege=gossip_attacks siege_report=gossip_attacks_report
 netsim -> netsim.replicas: census durability durability_report keeper=holder liars=adversaries population

@@ -15,13 +15,14 @@ from typing import Any, Final
 
 from consensus.replicas.placement import Registrant
 from netsim import explain as explaining
-from netsim import fuzz, whatif, whatif_report
+from netsim import fuzz, whatif
 from netsim.arguments import parser
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine import replay as tape
 from netsim.engine.checks import NO_EFFECT, FaultsTook
 from netsim.engine.faults import describe_late_fault, format_fault, late_faults, without_empty_field
 from netsim.engine.replay import Recipe
+from netsim.forecast import groups
 from netsim.replicas.holder import Arrive, Enter, Strike
 from netsim.results import batch, batch_comparison, comparison, page, sweep
 from netsim.results import comparison_page as beside
@@ -34,8 +35,7 @@ from netsim.runs.batches import run_batches, summarize_batch, summarize_sweep
 from netsim.runs.executor import Workers
 from netsim.runs.reading import command_of, read_run
 from netsim.runs.safety_search import ClubSettings, search
-from netsim.runs.single import FinishedRun, command_errors, replay_path, seed_task, simulate
-from netsim.runs.tasks import run_tasks
+from netsim.runs.single import FinishedRun, command_errors, replay_path, simulate
 from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
 from netsim.scenarios import describe_plan, fitted_defaults
 from node.exits import UNAVAILABLE, CommandError, UnavailableError
@@ -423,27 +423,13 @@ def what_if(args: argparse.Namespace) -> int:
         return HELD
     if args.file is None:
         raise UnknownScenarioError("what-if requires a FILE: use --example to print one")
-    network = whatif.read(Path(args.file))
+    described = groups.read(Path(args.file))
     out = Path(args.out) if args.out else None
     if out is not None:
         _writable(out)
-    played = whatif.parts(network, whole=args.whole)
-    seeds = range(1, args.seeds + 1)
-    tasks = [
-        seed_task(f"{part.name}, seed {seed}", part.words, seed, out and batch.folder(out / part.name, seed))
-        for part in played
-        for seed in seeds
-    ]
-    results = [one for one in run_tasks(tasks, Workers(args.jobs, args.cluster)) if isinstance(one, dict)]
-    if len(results) < len(tasks):
-        raise UnavailableError("the forecast is incomplete: run it again")
-    runs = {part.name: results[number * args.seeds :][: args.seeds] for number, part in enumerate(played)}
-    result = whatif_report.numbers(network, played, runs, whatif.answers(network, runs))
-    lines = [*whatif_report.format_summary(result)]
-    if out is not None:
-        lines.append(f"  report: {whatif_report.write(out, result)}")
-    _print(result, lines, as_json=args.json)
-    return HELD if result["ok"] else BROKE
+    made = whatif.forecast(described, args.seeds, Workers(args.jobs, args.cluster), out, whole=args.whole)
+    _print(made.numbers, made.lines, as_json=args.json)
+    return HELD if made.numbers["ok"] else BROKE
 
 
 HANDLERS: Final = {

@@ -221,7 +221,10 @@ def _add_analysis_commands(commands: Subparsers, does: Handlers) -> None:
     command.add_argument("scenario", metavar="SCENARIO", help="a scenario name from `list`")
     command.add_argument("--json", action="store_true", help="print the result as JSON")
     command = _add_command(
-        commands, does, "what-if", "forecast data loss, finality, traffic, disk use and rewards for a network"
+        commands,
+        does,
+        "what-if",
+        "forecast a network's loss, finality and costs, or compare voters and copies for a club",
     )
     command.add_argument(
         "file", metavar="FILE", nargs="?", help="a network description in TOML (see --example), or a network file"

@@ -190,6 +190,12 @@ class ConsensusObserver:
         """For each checkpoint, the epochs until an honest node finalised it, or until now if it is overdue."""
         return self._final_lags + self._overdue_checkpoints()
 
+    @property
+    def waits_s(self) -> list[int]:
+        """The same in seconds from the start of each checkpoint's epoch, shortest first."""
+        overdue = [self._age_ms(self.world.now, self.epoch - age) for age in self._overdue_checkpoints()]
+        return sorted(round(ms / 1000) for ms in self._final_ms + overdue)
+
     def _overdue_blocks(self) -> list[int]:
         """Return the age in ms of a canonical block for each running node that has lacked it for more than a slot."""
         ages = ((self.world.now - self.seen_ms[block.block], block.block) for block in self.canonical())
@@ -218,8 +224,7 @@ class ConsensusObserver:
         server = self.society.spec.server
         spread = sorted(self.spread_ms)
         lags = sorted(self.lags)
-        waits = self._final_ms + [self._age_ms(self.world.now, self.epoch - age) for age in self._overdue_checkpoints()]
-        waits_s = sorted(round(ms / 1000) for ms in waits)
+        waits_s = self.waits_s
         half = len(self.weights) // 2
         grown = (self.weights[-1] - self.weights[half]) / max(1, len(self.weights) - 1 - half) if self.weights else 0.0
         voters = [len(self.society.spec.founders), *(sample.voters for sample in self.samples)]

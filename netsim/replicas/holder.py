@@ -138,13 +138,17 @@ class SimulatedStorageNode:
         records: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes],
         disk_of: Callable[[NodeId], Disk | None] | None = None,
         chunk_bytes: int = 0,
+        is_here: Callable[[Digest], bool] = lambda _chunk: True,
     ) -> None:
-        """`disk_of` returns another node's disk if it is reachable, and enables download audits of `chunk_bytes`."""
+        """`disk_of` returns another node's disk if it is reachable, and enables download audits of `chunk_bytes`.
+
+        `is_here` returns whether an owner still has its chunk.
+        """
         self._disk_of = disk_of
         kept = [(key, value) for (_, key), value in records.items()]
         self.disk = disk
         self.part = Replicator(
-            me, NO_NETWORK, rng, limits, pen, verify, seed_at, count(1).__next__, kept, has_room=self._has_room
+            me, NO_NETWORK, rng, limits, pen, verify, seed_at, count(1).__next__, kept, is_here, self._has_room
         )
         self._audits = DownloadSchedule(me, self.part.inventory, lambda _deposit: chunk_bytes)
 

@@ -12,7 +12,8 @@ addition. A node that it stops and never restarts counts as departed and is not 
 A shock makes each storage node depart with a probability of `shock_share` per cent. There are `shocks` of them a year.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from decimal import Decimal, localcontext
 from functools import partial
 from random import Random
@@ -100,31 +101,44 @@ class Population:
         self.holders: dict[int, None] = {}
         self.returns: dict[int, list[int]] = {}
         """The scheduled restart times of each storage node."""
+        self.offers: dict[int, int] = {}
+        """The bytes that each storage node offers, if `share_disks` has limited them."""
+        self.owners_repair = True
+        """Whether owners still have their chunks, from which they can encode any replica."""
+        self._are_owners_holders = False
         self.nodes: int  # the number of storage nodes while none is waiting to be replaced
         self.world: World
         self.census: Census
+
+    def share_disks(self, offers_gb: Sequence[int], bytes_per_gb: float) -> None:
+        """Make the storage nodes a club's members: each offers limited space, and none stores its own chunks."""
+        self.offers = {index: round(gb * bytes_per_gb) for index, gb in enumerate(offers_gb)}
+        self.limits = replace(self.limits, owner_bytes=round(self.limits.owner_bytes / 1e9 * bytes_per_gb))
+        self._are_owners_holders = True
 
     def create_world(self, nodes: int, recorded: Iterable[int]) -> None:
         """Create the simulation and its initial storage nodes."""
         verify: Verify = holder.verify_fake_signature if self.keys is None else CachedVerify()
 
         def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
+            quota = self.offers.get(world.by_id[me].index, self.limits.quota_bytes)
             return holder.SimulatedStorageNode(
                 self.pens[me],
                 me,
                 rng,
-                self.limits,
+                replace(self.limits, quota_bytes=quota),
                 verify,
                 self.seed_at,
                 self.disks[me],
                 records,
                 disk_of=partial(self._reachable_disk, me),
                 chunk_bytes=self.options["chunk_mb"] * 1_000_000,
+                is_here=lambda _chunk: self.owners_repair,
             )
 
         world = self.world = World(self.seed, make, AT_ONCE, recorded=recorded)
         self.nodes = nodes
-        self.census = Census(world, world.now, min(nodes, self.options["copies"]))
+        self.census = Census(world, world.now, min(self._count_candidates(range(nodes)), self.options["copies"]))
         world.on_fact(Started, lambda _now, node, _fact: self._greet(world.nodes[node]))
         world.on_fact(Fetch, lambda _now, node, fact: self._fetch(world.nodes[node], fact))
         for kind in (Started, Stopped, fault_injection.Crashed, fault_injection.ReachChanged):
@@ -200,12 +214,17 @@ class Population:
         return sum(index in self.holders and index not in self.census.hidden for index in there)
 
     def _count_usable(self) -> None:
-        self.census.note_usable(sum(self.world.by_id[member.node].index in self.holders for member in self.registry))
+        registered = (self.world.by_id[member.node].index for member in self.registry)
+        self.census.note_usable(self._count_candidates(index for index in registered if index in self.holders))
+
+    def _count_candidates(self, indexes: Iterable[int]) -> int:
+        """Return how many of these storage nodes could store one chunk."""
+        return sum(self.offers.get(index, 1) > 0 for index in indexes) - self._are_owners_holders
 
     def _register(self) -> None:
         self.registered = self.world.now
-        ids = [self.world.nodes[index].id for index in self.holders]
-        self.registry = tuple(sorted(Registrant(node, node, 1 << 40) for node in ids))
+        offers = {self.world.nodes[index].id: self.offers.get(index, 1 << 40) for index in self.holders}
+        self.registry = tuple(sorted(Registrant(node, node, offer) for node, offer in offers.items()))
         era = self.world.now // self.limits.epoch_ms // self.limits.era_hours
         self.registries = [*self.registries[1 - ERAS_KEPT :], holder.Enter(era, self.registry)]
         self._count_usable()
@@ -408,20 +427,26 @@ class Population:
         owners = [self._create_node() for _ in range(count)]
         for number in range(chunks):
             at = world.now + 60_000 + PLACING_MS * number // (2 * chunks)
-            opened = at // self.limits.epoch_ms * self.limits.hour_slots
-            seed = self.seed_at(opened + REVEALED)
-            assert seed is not None
-            owner = owners[number % count]
-            chunk = Digest(blake3(f"{self.seed}/chunk {number}".encode()).digest())
-            replicas = [holder.replica(chunk, j) for j in range(REPLICAS)]
-            roots = tuple(segment_root(data) for data in replicas)
-            self.disks[owner.id].update(zip(roots, replicas, strict=True))
-            self.census.chunk(chunk, guarded=number % count < staying)
-            order = Place(chunk, len(replicas[0]), roots, opened, seed)
-            world.at(at, lambda owner=owner, order=order: world.command(owner.index, order))  # type: ignore[misc]
+            self.record(owners[number % count].index, number, at, is_guarded=number % count < staying)
         for owner in owners[staying:]:
             world.at(world.now + self.settled_ms, lambda owner=owner: world.stop_node(owner.index, "away"))  # type: ignore[misc]
         world.at(world.now + self.settled_ms, self.census.observe)
+
+    def record(self, owner: int, number: int, at: int, *, is_guarded: bool = False) -> None:
+        """Create the chunk with this number, which its owner starts to place at a given time."""
+        chunk = Digest(blake3(f"{self.seed}/chunk {number}".encode()).digest())
+        replicas = [holder.replica(chunk, j) for j in range(REPLICAS)]
+        self.disks[self.world.nodes[owner].id].update((segment_root(data), data) for data in replicas)
+        self.census.chunk(chunk, guarded=is_guarded)
+        self.world.at(at, partial(self.request_placement, owner, chunk))
+
+    def request_placement(self, owner: int, chunk: Digest) -> None:
+        """Have an owner place a chunk with the current epoch's seed."""
+        opened = self.world.now // self.limits.epoch_ms * self.limits.hour_slots
+        seed = self.seed_at(opened + REVEALED)
+        assert seed is not None
+        replicas = [holder.replica(chunk, j) for j in range(REPLICAS)]
+        self.world.command(owner, Place(chunk, len(replicas[0]), tuple(map(segment_root, replicas)), opened, seed))
 
 
 def exponential(rng: Random, mean: int) -> int:

@@ -11,15 +11,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.params import LeaderRule
-from netsim import whatif, whatif_report
+from netsim import whatif
 from netsim.__main__ import main
 from netsim.blocks import BLOCK_BYTES
 from netsim.engine.faults import Plan
+from netsim.forecast import estimates, report
+from netsim.forecast.description import NetworkDescription
+from netsim.forecast.estimates import lost_by_formula
+from netsim.forecast.groups import read
+from netsim.forecast.parts import WHOLE, Part, deviations, parts
 from netsim.replicas.loss import YEAR_MS
 from netsim.replicas.population import lifetime_ms
 from netsim.results.significance import estimate
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
-from netsim.whatif import WHOLE, NetworkDescription, Part, deviations, example, lost_by_formula, parts, read
+from netsim.whatif import example
 from tests.netsim.network_files import network_file
 
 SMALL = "nodes = 10\nsessions = 60\ndeparture = 20\n"
@@ -95,8 +100,8 @@ def test_formula_covers_every_described_fault() -> None:
 
 def test_unobserved_loss_is_not_shown_as_zero() -> None:
     run = {"readable_share": 1, "chunk_years": 20, "lost": 0, "lost_a_year_expected": None, "formula_repair_h": 22}
-    answers = whatif._durability(NetworkDescription(), [{**run, "repair_h": {"mean": 22}}] * 2)
-    rows = {one.name: whatif_report._row({**one._asdict(), "value": one.value._asdict()})[1:3] for one in answers}
+    answers = estimates._durability(NetworkDescription(), [{**run, "repair_h": {"mean": 22}}] * 2)
+    rows = {one.name: report._row({**one._asdict(), "value": one.value._asdict()})[1:3] for one in answers}
     assert rows.pop("chunks lost, counted") == ("none seen", "below 0.0749")
     assert rows["chunks lost"] == rows["chunks lost, by formula"]
     assert all(float(mean) > 0 for mean, _ in rows.values())
@@ -159,7 +164,7 @@ def test_command_reports_intervals_and_shortfalls(
     assert 0 < answers["room in blocks that sessions take"]["value"]["mean"] < 100
     assert {part["name"] for part in told["parts"]} == WHOLE.keys()
     assert all(len(set(part["digests"])) == 2 for part in told["parts"])
-    page = whatif_report.write(tmp_path / "out", told).read_text()
+    page = report.write(tmp_path / "out", told, report.page(told)).read_text()
     assert json.loads((tmp_path / "out" / "what-if.json").read_text()) == told
     assert "Warnings" in page
     assert told["network_create"] in page
@@ -171,15 +176,15 @@ def test_command_reports_intervals_and_shortfalls(
     [([1.0, 1.1], False, False), ([20.0, 20.1], True, False), ([5.0, 9.0], False, True), ([1.0], False, True)],
 )
 def test_limit_is_judged_by_the_whole_interval(values: list[float], *, is_above: bool, is_doubtful: bool) -> None:
-    answer = whatif._limited(whatif.Answer("disk", "GB", estimate(values), "test"), 10, "too much")
+    answer = estimates._limited(estimates.Answer("disk", "GB", estimate(values), "test"), 10, "too much")
     assert (bool(answer.verdict), bool(answer.doubt)) == (is_above, is_doubtful)
 
 
 def test_forecast_from_too_few_samples_does_not_pass() -> None:
     run = {"seed": 1, "broken": None, "repairs": 3, "affected": {"nodes": 0, "events": {"crashes": 0}}}
-    forecast = whatif_report.numbers(NetworkDescription(), [], {"durability": [run], "consensus": [run]}, [])
+    forecast = report.numbers(NetworkDescription(), [], {"durability": [run], "consensus": [run]}, [])
     assert (forecast["ok"], len(forecast["doubts"])) == (False, 3)
-    assert whatif_report.answer(forecast) == "INCONCLUSIVE: too few samples"
+    assert report.answer(forecast) == "INCONCLUSIVE: too few samples"
 
 
 def test_command_rejects_unreadable_input(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

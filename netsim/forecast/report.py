@@ -7,13 +7,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
+from netsim.forecast.description import NetworkDescription
+from netsim.forecast.estimates import Answer
+from netsim.forecast.parts import Part, deviations
 from netsim.network_rules import network_command
 from netsim.replicas.loss_estimate import REPAIRS_NEEDED
 from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.page import NAME, TESTNET, document, render_list, render_table, render_testnet, text
 from netsim.results.verdict import UNPROVEN, describe_affected, sum_affected
 from netsim.scenario_kinds import KINDS
-from netsim.whatif import Answer, NetworkDescription, Part, deviations
 
 FILE: Final = "what-if.json"
 LABELS: Final[Mapping[str, str]] = {
@@ -150,22 +152,22 @@ def _label(name: str) -> str:
 
 def _row(one: Mapping[str, Any]) -> tuple[str, str, str, str]:
     value = one["value"]
-    mean, low, high = (_format_number(value[name]) for name in ("mean", "low", "high"))
+    mean, low, high = (format_number(value[name]) for name in ("mean", "low", "high"))
     between = "" if value["high"] <= value["low"] else f"{low} … {high}" if value["low"] else f"below {high}"
     return _label(one["name"]), mean if value["mean"] else "none seen", between, _label(one["unit"])
 
 
-def _format_number(value: float) -> str:
+def format_number(value: float) -> str:
     """Format a number with three significant digits, without an exponent if it is large."""
     return f"{float(f'{value:.3g}'):,.0f}" if abs(value) >= 1_000 else f"{value:.3g}"
 
 
-def write(folder: Path, forecast: Mapping[str, Any]) -> Path:
+def write(folder: Path, forecast: Mapping[str, Any], html: str) -> Path:
     """Write the JSON file and the HTML page. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / FILE).write_text(json.dumps(forecast, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
     path = folder / NAME
-    path.write_text(page(forecast), encoding="utf-8")
+    path.write_text(html, encoding="utf-8")
     return path
 
 

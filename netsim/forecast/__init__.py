@@ -1,0 +1,1 @@
+"""Forecasts for a described network: descriptions, their simulations, the estimates and the reports."""
