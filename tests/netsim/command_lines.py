@@ -19,6 +19,17 @@ QUICK = [
 ]
 SHORT_EPOCHS = ["--minutes", "60", "--option", "hour_slots=3", "--option", "report_slots=6"]
 """Ten epochs of three slots, for a consensus scenario."""
+REWARDS = """
+base = "poot-collude"
+nodes = 4
+minutes = 100
+[options]
+hour_slots = 3
+era_hours = 3
+report_slots = 6
+colluders = 2
+"""
+"""The shortest scenario that takes a behaviour."""
 CUT_OFF = """
 nodes = 8
 minutes = 14
