@@ -10,7 +10,7 @@ exactly reproducible and each seed tests another schedule. Source: trio issue 30
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 import trio
@@ -99,7 +99,8 @@ class Actor:
 class Rehearsal:
     """A test of the daemon's real network hosts on virtual time: its nodes, workload and faults."""
 
-    def __init__(self, seed: int, nodes: int, minutes: int) -> None:
+    def __init__(self, seed: int, nodes: int, minutes: int, on_progress: Callable[[float], None]) -> None:
+        self._on_progress = on_progress
         self.seed = seed
         self.minutes = minutes
         self.actors = [Actor(number, keys_of(seed, number)) for number in range(nodes)]
@@ -175,6 +176,7 @@ class Rehearsal:
 
     def _note(self, actor: Actor, fact: Learned) -> None:
         self._trace.update(f"{self._now()} {actor.number} ".encode() + fact.item.digest)
+        self._on_progress(self._now() / (self.minutes * MINUTE))  # a task of its own would change the schedule
 
     # Workload and faults
 
@@ -269,10 +271,12 @@ class Rehearsal:
         )
 
 
-def rehearse(seed: int, nodes: int, minutes: int) -> RehearsalResult:
+def rehearse(
+    seed: int, nodes: int, minutes: int, on_progress: Callable[[float], None] = lambda _share: None
+) -> RehearsalResult:
     """Test the daemon's real network hosts on virtual time, with faults determined by the seed.
 
-    Raise UnknownScenarioError for an invalid size or duration.
+    `on_progress` gets the share that is done. Raise UnknownScenarioError for an invalid size or duration.
     """
     if not NODES[0] <= nodes <= NODES[1]:
         raise UnknownScenarioError(f"a rehearsal requires {NODES[0]} to {NODES[1]} nodes, not {nodes}")
@@ -280,7 +284,7 @@ def rehearse(seed: int, nodes: int, minutes: int) -> RehearsalResult:
         raise UnknownScenarioError(
             f"a rehearsal must be longer than its {SETTLE_MIN} minutes of settling time: increase --minutes"
         )
-    made = Rehearsal(seed, nodes, minutes)
+    made = Rehearsal(seed, nodes, minutes, on_progress)
 
     async def main() -> float:
         await made.run()

@@ -1,4 +1,4 @@
-"""The live progress display: virtual time, event rate, remaining time and a sparkline of the key metric.
+"""A command's progress on stderr: the share that is done, the time left and, on a terminal, a run's key metric.
 
 41.3%  24 m 47 s of 60 m  1,204,551 events, 21,300/s, 33 s left
 mean peer directory completeness: 99.2 %  ▁▁▃▅▇█████▇▇████
@@ -8,11 +8,14 @@ import shutil
 import sys
 import time
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, TextIO
+from typing import Any, Final, NamedTuple, Self
 
 from netsim.engine.checks import judge
+from node.text.console import Console
 
 EVERY_S: Final = 0.2
+LOG_EVERY_S: Final = 30.0
+"""The time between two lines in a log, and before the first, so that a short run prints none."""
 UPDATES: Final = 2_000
 """The number of progress updates, spread evenly over the run's virtual time."""
 POINTS: Final = 48
@@ -63,73 +66,76 @@ def format_duration(ms: int) -> str:
     return f"{minutes} m {seconds % 60} s" if minutes else f"{seconds} s"
 
 
-class ProgressLines:
-    """Prints one progress line per second for `--progress`."""
+class Progress:
+    """The progress of one command, as a context manager.
 
-    def __init__(self, to: TextIO) -> None:
-        self.to = to
-        self.printed = time.monotonic() - 1
+    A terminal shows it in place, and a log gets a line now and then. With `as_lines` (`--progress`), only the
+    percentage is printed, once per second. After Ctrl-C, a last line says how far the command got.
+    """
 
-    def report(self, share: float) -> None:
-        """Print the progress if a second has passed since the last line."""
+    def __init__(self, *, as_lines: bool = False) -> None:
+        self._as_lines = as_lines
+        self.is_live = sys.stderr.isatty() and not as_lines
+        self._every_s = 1.0 if as_lines else EVERY_S if self.is_live else LOG_EVERY_S
+        self._began = time.monotonic()
+        self._due = self._began + (0 if as_lines or self.is_live else LOG_EVERY_S)
+        self._share = 0.0
+        self._detail = ""
+        self._is_drawn = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        self.erase()
+        if isinstance(error, KeyboardInterrupt):
+            self.report_interruption()
+
+    @property
+    def elapsed_s(self) -> float:
+        """The time since the work began."""
+        return max(time.monotonic() - self._began, 1e-6)
+
+    def report(self, share: float, detail: str, below: str = "") -> None:
+        """Note that a share of the work, from 0 to 1, is done, and show it if that is due.
+
+        `detail` says what is done, such as "3 of 8 seeds". Only a terminal shows `below`, as a second line.
+        """
+        self._share = min(share, 1.0)
+        self._detail = detail
         now = time.monotonic()
-        if now - self.printed >= 1:
-            self.printed = now
-            print(f"{100 * share:.1f} %", file=self.to, flush=True)
+        if now < self._due:
+            return
+        self._due = now + self._every_s
+        if self._as_lines:
+            Console().warn(f"{100 * self._share:.1f} %")
+        elif self.is_live:
+            width = max(20, shutil.get_terminal_size().columns - 1)
+            self._is_drawn = True
+            _draw(self._describe()[:width], below[:width])
+        else:
+            Console().warn(f"lucid-netsim: {self._describe()}")
+
+    def report_interruption(self) -> None:
+        """Say how far the work got, if it had begun."""
+        self.erase()
+        if self._detail:
+            elapsed = format_duration(int(1000 * self.elapsed_s))
+            Console().warn(f"lucid-netsim: interrupted after {elapsed} at {self._describe()}")
+
+    def erase(self) -> None:
+        """Clear the display on a terminal, so that something else can be printed."""
+        if self._is_drawn:
+            self._is_drawn = False
+            _draw("", "")
+
+    def _describe(self) -> str:
+        left = format_duration(int(1000 * self.elapsed_s * (1 / self._share - 1))) if self._share else "unknown time"
+        return f"{self._share:.1%}  {self._detail}, {left} left"
 
 
-class LiveProgress:
-    """The progress display of one run. Without a terminal it prints nothing, unless `as_lines` is set."""
-
-    def __init__(self, made: Any, until: int, watched: "KeyMetric", *, as_lines: bool) -> None:
-        self.made = made
-        self.until = until
-        self.watched = watched
-        self.to = sys.stderr
-        self.began = time.monotonic()
-        self.shown = 0.0
-        self.curve = Curve()
-        every = max(1000, (until - made.world.now) // UPDATES)
-        begun = made.measures.begun
-        if as_lines:
-            lines = ProgressLines(self.to)
-            made.world.every(every, lambda: lines.report((made.world.now - begun) / max(1, until - begun)))
-        elif self.to.isatty():
-            made.world.every(every, self.update)
-
-    def update(self) -> None:
-        """Sample the key metric, and redraw at most five times per second."""
-        value = self.watched.value(self.made)
-        if value is not None:
-            self.curve.add(value)
-        now = time.monotonic()
-        if now - self.shown >= EVERY_S:
-            self.shown = now
-            first, second = (line[: self._width()] for line in self.lines(now - self.began))
-            print(f"\r\x1b[K{first}\n\x1b[K{second}\r\x1b[A", end="", file=self.to, flush=True)
-
-    def lines(self, elapsed: float) -> tuple[str, str]:
-        """Return the two display lines after `elapsed` seconds."""
-        world = self.made.world
-        begun = self.made.measures.begun
-        whole = max(1, self.until - begun)
-        share = (world.now - begun) / whole
-        left = format_duration(int(1000 * (elapsed / share - elapsed))) if share > 0 else "unknown time"
-        name = self.watched.name
-        value = self.watched.value(self.made)
-        unit = self.watched.unit
-        first = f"{share:6.1%}  {format_duration(world.now - begun)} of {format_duration(whole)}"
-        rate = world.events / max(elapsed, 1e-6)
-        last = "not known yet" if value is None else f"{value:.3g}{unit}"
-        return f"{first}  {world.events:,} events, {rate:,.0f}/s, {left} left", f"{name}: {last}  {self.curve.render()}"
-
-    def end(self) -> None:
-        """Erase both lines."""
-        if self.shown:
-            print("\r\x1b[K\n\x1b[K\r\x1b[A", end="", file=self.to, flush=True)
-
-    def _width(self) -> int:
-        return max(20, shutil.get_terminal_size().columns - 1)
+def _draw(first: str, second: str) -> None:
+    print(f"\r\x1b[K{first}\n\x1b[K{second}\r\x1b[A", end="", file=sys.stderr, flush=True)
 
 
 class KeyMetric(NamedTuple):
@@ -140,29 +146,32 @@ class KeyMetric(NamedTuple):
     unit: str = ""
 
     def play(self, made: Any, duration_ms: int, as_lines: bool) -> None:
-        """Run a simulation under its checks while showing this metric as a sparkline."""
-        until = made.world.now + duration_ms
-        live = LiveProgress(made, until, self, as_lines=as_lines)
-        try:
-            made.broken = judge(made.world, until, made.checks)
-        finally:
-            live.end()
+        """Run a simulation under its checks while showing its progress, and on a terminal this metric's sparkline."""
+        world = made.world
+        begun = world.now
+        curve = Curve()
 
+        def update() -> None:
+            played_ms = world.now - begun
+            times = f"{format_duration(played_ms)} of {format_duration(duration_ms)}"
+            events = world.events
+            detail = f"{times}  {events:,} events, {events / progress.elapsed_s:,.0f}/s"
+            progress.report(played_ms / duration_ms, detail, self._sample(made, curve) if progress.is_live else "")
 
-def overwrite(line: str) -> None:
-    """Replace the current terminal line. An empty string erases it."""
-    if sys.stderr.isatty():
-        print(f"\r\x1b[K{line}", end="", file=sys.stderr, flush=True)
+        with Progress(as_lines=as_lines) as progress:
+            world.every(max(1000, duration_ms // UPDATES), update)
+            made.broken = judge(world, begun + duration_ms, made.checks)
+
+    def _sample(self, made: Any, curve: Curve) -> str:
+        """Add the metric's current value to its sparkline, and return both as a line."""
+        value = self.value(made)
+        if value is not None:
+            curve.add(value)
+        last = "not known yet" if value is None else f"{value:.3g}{self.unit}"
+        return f"{self.name}: {last}  {curve.render()}"
 
 
 def play_rows(made: Any, _duration_ms: int, as_lines: bool) -> None:
     """Run the simulations of an economy scenario, one per result row, showing the number of slots completed."""
-    lines = ProgressLines(sys.stderr)
-
-    def show_progress(played: int, of: int) -> None:
-        if as_lines:
-            lines.report(played / of)
-        else:
-            overwrite(f"{played / of:6.1%}  {played:,} of {of:,} slots" if played < of else "")
-
-    made.play(show_progress)
+    with Progress(as_lines=as_lines) as progress:
+        made.play(lambda played, of: progress.report(played / of, f"{played:,} of {of:,} slots"))

@@ -1,9 +1,12 @@
 """Fixtures for the simulator's tests."""
 
+import math
 import os
 import sys
 
 import pytest
+
+from netsim.results import live
 
 
 @pytest.fixture
@@ -13,3 +16,9 @@ def without_matplotlib(tmp_path_factory: pytest.TempPathFactory, monkeypatch: py
     (directory / "matplotlib.py").write_text("raise ModuleNotFoundError(__name__)\n")
     monkeypatch.setenv("PYTHONPATH", str(directory), prepend=os.pathsep)
     monkeypatch.setitem(sys.modules, "matplotlib", None)
+
+
+@pytest.fixture(autouse=True)
+def without_progress_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a run in this process from printing its progress, however long a busy machine takes."""
+    monkeypatch.setattr(live, "LOG_EVERY_S", math.inf)
