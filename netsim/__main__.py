@@ -13,39 +13,42 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.replicas.placement import Registrant
-from netsim import explain as explaining
-from netsim import fuzz, whatif
-from netsim.arguments import parser
-from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
-from netsim.engine import replay as tape
-from netsim.engine.checks import NO_EFFECT, FaultsTook
-from netsim.engine.faults import describe_late_fault, format_fault, late_faults, without_empty_field
-from netsim.engine.replay import Recipe
-from netsim.forecast import groups
-from netsim.replicas.holder import Arrive, Enter, Strike
-from netsim.results import batch, batch_comparison, comparison, page, sweep
-from netsim.results import comparison_page as beside
-from netsim.results.lines import format_with_table, lines_of
-from netsim.results.live import Progress
-from netsim.results.png import can_draw
-from netsim.results.run import RESULT
-from netsim.results.verdict import INCOMPLETE, INTERRUPTED, PHRASES, describe_evidence
-from netsim.runs.batches import run_batches, summarize_batch, summarize_sweep
-from netsim.runs.executor import Workers
-from netsim.runs.reading import command_of, read_run
-from netsim.runs.safety_search import ClubSettings, search
-from netsim.runs.single import FinishedRun, command_errors, replay_path, simulate
-from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
-from netsim.scenarios import describe_plan, fitted_defaults
-from node.exits import UNAVAILABLE, CommandError, UnavailableError
-from node.net.leaks import forbid_leaks
-from node.overlay.feeds.entries import LogName
-from node.overlay.feeds.own_log import Append
-from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
-from node.overlay.replica_protocol.host_messages import Place
-from node.runtime import entrypoint
-from node.text.console import Console
+from node.runtime.startup import permanent_imports
+
+with permanent_imports():
+    from consensus.replicas.placement import Registrant
+    from netsim import explain as explaining
+    from netsim import fuzz, whatif
+    from netsim.arguments import parser
+    from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
+    from netsim.engine import replay as tape
+    from netsim.engine.checks import NO_EFFECT, FaultsTook
+    from netsim.engine.faults import describe_late_fault, format_fault, late_faults, without_empty_field
+    from netsim.engine.replay import Recipe
+    from netsim.forecast import groups
+    from netsim.replicas.holder import Arrive, Enter, Strike
+    from netsim.results import batch, batch_comparison, comparison, page, sweep
+    from netsim.results import comparison_page as beside
+    from netsim.results.lines import format_with_table, lines_of
+    from netsim.results.live import Progress
+    from netsim.results.png import can_draw
+    from netsim.results.run import RESULT
+    from netsim.results.verdict import INCOMPLETE, INTERRUPTED, PHRASES, describe_evidence
+    from netsim.runs.batches import run_batches, summarize_batch, summarize_sweep
+    from netsim.runs.executor import Workers
+    from netsim.runs.reading import command_of, read_run
+    from netsim.runs.safety_search import ClubSettings, search
+    from netsim.runs.single import FinishedRun, command_errors, replay_path, simulate
+    from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
+    from netsim.scenarios import describe_plan, fitted_defaults
+    from node.exits import UNAVAILABLE, CommandError, UnavailableError
+    from node.net.leaks import forbid_leaks
+    from node.overlay.feeds.entries import LogName
+    from node.overlay.feeds.own_log import Append
+    from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
+    from node.overlay.replica_protocol.host_messages import Place
+    from node.runtime import entrypoint
+    from node.text.console import Console
 
 HELD = 0
 BROKE = 1
@@ -222,9 +225,9 @@ def _print_result(numbers: dict[str, Any], lines: list[str], out: Path | None, *
 
 
 def _png_note() -> list[str]:
-    """Return a note that explains why there are no PNG files, if matplotlib is missing."""
-    fix = f"the charts are available as SVG; for PNG, run {sys.executable} -m pip install matplotlib"
-    return [] if can_draw() else [f"  no PNG files because matplotlib is not installed: {fix}"]
+    """Return a note that explains why there are no PNG files, if Pillow is missing."""
+    fix = f"the charts are available as SVG; for PNG, run {sys.executable} -m pip install pillow"
+    return [] if can_draw() else [f"  no PNG files because Pillow is not installed: {fix}"]
 
 
 def replay(args: argparse.Namespace) -> int:

@@ -3,7 +3,6 @@
 All differences between the kinds are in this table, so other modules need no special cases.
 """
 
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -15,6 +14,7 @@ from netsim.consensus import report as trials_report
 from netsim.consensus import scenarios
 from netsim.engine import fault_types
 from netsim.engine.checks import Check
+from netsim.engine.cpu_clock import CpuClock
 from netsim.engine.faults import possible_counters
 from netsim.engine.replay import InvalidReplayError, Recipe
 from netsim.engine.world import World
@@ -138,7 +138,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             recipe,
             recorded,
             real_signatures=asked.real_signatures,
-            cpu_ns=time.thread_time_ns if asked.counts_cpu else None,
+            cpu_ns=CpuClock().read if asked.counts_cpu else None,
         ),
         KeyMetric("mean peer directory completeness", peers.Stage.held, " %").play,
         report,

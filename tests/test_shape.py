@@ -137,7 +137,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "markupsafe": ("node/web/pages/i18n.py", "node/web/pages/log_sentences.py"),
     "pkcs11": ("node/wallet/",),
     "noise": ("node/libp2p/handshake.py",),
-    "matplotlib": ("netsim/results/png.py",),
+    "PIL": ("netsim/results/png.py",),
     **dict.fromkeys(("dask", "distributed"), ("netsim/runs/cluster.py",)),
     "segno": ("node/commands/qr.py", "node/web/rendering.py"),
     "h11": ("node/net/http.py", "node/chain/jsonrpc/server.py"),

@@ -8,7 +8,7 @@ With `lossy`, frames are datagrams that can be lost, duplicated or reordered, an
 connections stay up. Tor does not behave like this. The mode is a stress test for protocols that assume too much.
 
 Two nodes share one connection, whichever of them dialled, and all channels share its ordering. Every random value is an
-integer from a table of quantiles computed in decimal arithmetic, so the platform's maths library cannot change a run.
+integer from a table of quantiles, rounded as in decimal arithmetic, so the maths library cannot change a run.
 
 Source: docs/internals/architecture.md. Measurements of a private Tor network on loopback gave 171-312 ms for a first
 connection,
@@ -17,6 +17,8 @@ on published figures for onion services: round trips of 0.3-1 s and connection t
 is the median of 2.45 Mbit/s that was reported for onion services in 2020 (freedomofpress/securedrop-docs, issue 97).
 """
 
+import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from decimal import Decimal, localcontext
 from functools import lru_cache
@@ -114,7 +116,7 @@ def lognormal(median: int, sigma: int) -> tuple[int, ...]:
     with localcontext() as context:
         context.prec = 20
         exponents = (Decimal(f"{normal.inv_cdf((i + 0.5) / size):.9f}") * sigma / 1000 for i in range(size))
-        return tuple(max(1, int((median * exponent.exp()).to_integral_value())) for exponent in exponents)
+        return tuple(_rounded(median, math.exp(min(exponent, 99)), exponent.exp) for exponent in exponents)
 
 
 @lru_cache(maxsize=32)
@@ -124,4 +126,13 @@ def exponential(mean: int) -> tuple[int, ...]:
     with localcontext() as context:
         context.prec = 20
         shares = (Decimal(2 * size - 2 * i - 1) / (2 * size) for i in range(size))
-        return tuple(max(1, int((-mean * share.ln()).to_integral_value())) for share in shares)
+        return tuple(_rounded(-mean, math.log(share), share.ln) for share in shares)
+
+
+def _rounded(scale: int, estimate: float, exact: Callable[[], Decimal]) -> int:
+    """Return `scale` times a factor as an integer of at least 1.
+
+    The exact factor is slow to compute, so its estimate is used unless an error in that could change the result.
+    """
+    is_clear = abs(scale) < 1 << 40 and abs(scale * estimate % 1 - 0.5) > 1e-11 * scale * estimate
+    return max(1, round(scale * estimate) if is_clear else int((scale * exact()).to_integral_value()))

@@ -79,8 +79,8 @@ class World:
     """A simulation: all nodes, the network between them, and virtual time.
 
     `make` builds every state machine unless `add` is given another factory. `cpu_ns` is a clock such as
-    time.perf_counter_ns. If it is given, each node's CPU time is measured, which slows the run by a third. `recorded`
-    lists the nodes whose steps are recorded in full.
+    netsim.engine.cpu_clock's. If it is given, each node's CPU time is measured. `recorded` lists the nodes whose steps
+    are recorded in full.
     """
 
     def __init__(

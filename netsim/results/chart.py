@@ -9,7 +9,7 @@ import json
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -170,14 +170,20 @@ def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
         drawn += parts
         boxes.append({**box, "x": [settled.x.low, settled.x.high], "y": [settled.y.low, settled.y.high]})
         top = box["bottom"] + 44
-    data = {**asdict(figure), "boxes": boxes}
-    metadata = html.escape(json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":")), quote=False)
+    data = {**_as_dict(figure), "boxes": boxes}
+    compact = json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_as_dict)
+    metadata = html.escape(compact, quote=False)
     label = html.escape(f"{figure.title}. {figure.says}")
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" viewBox="0 0 {WIDTH} {top}" role="img" '
         f'aria-label="{label}">'
         f"<style>{STYLE}</style><metadata>{metadata}</metadata>" + "".join(drawn) + "</svg>\n"
     )
+
+
+def _as_dict(part: Figure | Panel | Axis | Series) -> dict[str, Any]:
+    """Return the fields of a chart's part. `dataclasses.asdict` would copy every point."""
+    return {field.name: getattr(part, field.name) for field in fields(part)}
 
 
 def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
