@@ -38,6 +38,7 @@ BENCH_NEEDS: Final = {
     **dict.fromkeys(("blocks", "idle", "transfer"), ("dev", "run")),
     **dict.fromkeys(("agree", "chain", "club", "decade", "disk", "join", "payday", "striping", "tor"), ("dev", "run")),
     **dict.fromkeys(("gossip", "dht"), ("dev", "run", "js=tests/interop")),
+    "cluster": ("dev", "apt=iproute2"),
     "member": ("dev", "run", "apt=strace"),
     "tron": ("dev", "run", "js=tests/rpc"),
     "backup": ("dev", "apt=util-linux", "apt=restic"),

@@ -27,6 +27,7 @@ MODULES: Final = {
     "blocks": "netblocks",
     "dht": "netdht",
     "disk": "netsimdisk",
+    "example": "netsim_example",
     "gossip": "netgossip",
     "idle": "netidle",
     "member": "idle_member",
@@ -64,7 +65,7 @@ def make_parser() -> argparse.ArgumentParser:
         "--rounds",
         type=_count,
         help="measured rounds (default: 5 after a warm-up round for seal, verify and record; 1 for session; "
-        "2 for link; otherwise 3)",
+        "2 for link; 7 for example; otherwise 3)",
     )
     parser.add_argument(
         "--large", action="store_true", help="netsim: also simulate 3,000 and 10,000 nodes (takes hours)"

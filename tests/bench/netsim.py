@@ -14,8 +14,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from netsim.__main__ import perform
 from netsim.engine.checks import judge
+from netsim.engine.cpu_clock import CpuClock
 from netsim.engine.faults import Plan
 from netsim.engine.replay import Recipe
 from netsim.peers.setup import stage
@@ -23,6 +23,7 @@ from netsim.results.chart import Axis, Figure, Panel
 from netsim.results.chart import Series as Drawn
 from netsim.results.run import table as write_csv
 from netsim.results.run import write_charts
+from netsim.runs.single import perform
 from netsim.scenarios import named, recipe
 from tests.bench.measure import own_peak_mb, run_json, spread, table
 from tests.netsim.toys import gossip_world
@@ -53,7 +54,7 @@ def peers(nodes: int, minutes: int, options: Mapping[str, int], *, counts: bool 
     """Simulate full peers once in this process. With `counts`, also measure the state machines' CPU time."""
     empty = _peak_kb()
     what = recipe(named("bootstrap"), nodes, SEED, minutes, {key: str(value) for key, value in options.items()}, Plan())
-    made = stage(what, cpu_ns=time.thread_time_ns if counts else None)
+    made = stage(what, cpu_ns=CpuClock().read if counts else None)
     wall, cpu, interrupted = perform(made, what)
     if interrupted:
         raise KeyboardInterrupt

@@ -43,10 +43,10 @@ def unpack_program(folder: Path, *more_paths: Path) -> list[str]:
     return _command(folder, *more_paths)
 
 
-def check_out_program(release: str, folder: Path) -> list[str]:
+def check_out_program(release: str, folder: Path, *more_packages: str) -> list[str]:
     """Do the same for a release that is too large to store. This requires the repository's history."""
     folder.mkdir()
-    packages = ("consensus", "contracts", "node", "pipeline")
+    packages = ("consensus", "contracts", "node", "pipeline", *more_packages)
     archive = subprocess.check_output(["git", "archive", release, *packages], cwd=_HERE.parent.parent)
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
     return _command(folder)
