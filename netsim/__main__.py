@@ -323,7 +323,8 @@ def hunt(args: argparse.Namespace) -> int:
         counts[prey.recipe.scenario] += 1
         if prey.broken is not None and prey.broken.check in NO_EFFECT:
             without_effect.append(prey.world)
-        progress.report(progress.elapsed_s / (60 * args.minutes), f"{counts.total():,} simulations")
+        share = progress.elapsed_s / (60 * args.minutes) if args.world is None else 1
+        progress.report(share, f"{counts.total():,} simulations")
         if prey.is_found and prey.broken is not None:
             progress.erase()
             Console().warn(
