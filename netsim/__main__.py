@@ -26,7 +26,8 @@ with permanent_imports():
     from netsim.engine.faults import describe_late_fault, format_fault, late_faults, without_empty_field
     from netsim.engine.replay import Recipe
     from netsim.forecast import groups
-    from netsim.replicas.holder import Arrive, Enter, Strike
+    from netsim.network_rules import describe_network, describe_voters
+from netsim.replicas.holder import Arrive, Enter, Strike
     from netsim.results import batch, batch_comparison, comparison, page, sweep
     from netsim.results import comparison_page as beside
     from netsim.results.lines import format_with_table, lines_of
@@ -36,7 +37,7 @@ with permanent_imports():
     from netsim.results.verdict import INCOMPLETE, INTERRUPTED, PHRASES, describe_evidence
     from netsim.runs.batches import run_batches, summarize_batch, summarize_sweep
     from netsim.runs.executor import Workers
-    from netsim.runs.reading import command_of, read_run
+    from netsim.runs.reading import command_of, describe_unsimulated, read_run
     from netsim.runs.safety_search import ClubSettings, search
     from netsim.runs.single import FinishedRun, command_errors, replay_path, simulate
     from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
@@ -78,6 +79,7 @@ def run(args: argparse.Namespace) -> int:
         for what in swept:  # report an invalid value before the first run
             KINDS[base.kind].stage(what, (), Instrumentation())
         _note_fitted_defaults(base, settings, {what.nodes for what in swept})
+        _note_unsimulated(args, swept)
         return _run_sweep(args, axes, out)
     if args.cluster and not args.seeds:
         raise UnknownScenarioError("a single run takes place on this computer: add --seeds K, or omit --cluster")
@@ -87,6 +89,7 @@ def run(args: argparse.Namespace) -> int:
     if args.plan:
         return _print_plan(what, as_json=args.json)
     _note_fitted_defaults(base, settings, {what.nodes})
+    _note_unsimulated(args, [what])
     command = command_of(args.scenario, what, settings)
     if args.seeds:
         KINDS[base.kind].stage(what, (), Instrumentation())  # report invalid options as a usage error
@@ -107,6 +110,11 @@ def _note_fitted_defaults(base: Scenario, settings: Mapping[str, str], sizes: It
                     f"lucid-netsim: using {key}={value}, because the default of {base.options[key]} "
                     f"selects none of {nodes} nodes"
                 )
+
+
+def _note_unsimulated(args: argparse.Namespace, recipes: Iterable[Recipe]) -> None:
+    for warning in dict.fromkeys(line for what in recipes for line in describe_unsimulated(args, what)):
+        Console().warn(f"lucid-netsim: warning: {warning}")
 
 
 def _print_plan(what: Recipe, *, as_json: bool) -> int:
@@ -218,7 +226,9 @@ def _save_replay(finished: FinishedRun, folder: Path, *, shrink: int) -> None:
 
 def _print_result(numbers: dict[str, Any], lines: list[str], out: Path | None, *, as_json: bool) -> None:
     if command := numbers.get("network_create"):
-        lines = [*lines, f"  {page.TESTNET}: {command}"]
+        spec = numbers.get("network_spec")
+        network = (*describe_network(spec), f"{page.TESTNET}: {command}", *describe_voters(spec))
+        lines = [*lines, *(f"  {line}" for line in network)]
     if out is not None:
         lines = [*lines, f"  report: {out / page.NAME}", *_png_note()]
     _print(numbers, lines, as_json=as_json)
