@@ -10,12 +10,15 @@ from netsim.results import live
 
 
 @pytest.fixture
-def without_matplotlib(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hide matplotlib from this process and its children: a report's PNG files take longer than a short simulation."""
+def without_png(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Hide Pillow from this process and its children: a report's PNG files take as long as a short simulation."""
     directory = tmp_path_factory.mktemp("modules")
-    (directory / "matplotlib.py").write_text("raise ModuleNotFoundError(__name__)\n")
+    (directory / "PIL.py").write_text("raise ModuleNotFoundError(__name__)\n")
     monkeypatch.setenv("PYTHONPATH", str(directory), prepend=os.pathsep)
-    monkeypatch.setitem(sys.modules, "matplotlib", None)
+    monkeypatch.setitem(sys.modules, "PIL", None)
+
+
+without_matplotlib = without_png
 
 
 @pytest.fixture(autouse=True)

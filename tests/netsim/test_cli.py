@@ -159,7 +159,7 @@ def test_late_fault_is_rejected_only_if_run_could_not_pass(
             recipe(named(name), 20, 1, None, options, Plan(faults))
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_crash_before_node_starts_prints_unit_of_times(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", crash_file(tmp_path, 240), *QUICK, "--out", str(tmp_path / "out")]) == 1
     assert "a planned fault had no effect: check its times, which are milliseconds" in capsys.readouterr().err
@@ -189,7 +189,7 @@ def test_unwritable_output_directory_fails_before_run(
 
 
 @pytest.mark.component
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_failure_is_shrunk_saved_and_replays_exactly(
     scenario_file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -213,7 +213,7 @@ def test_failure_is_shrunk_saved_and_replays_exactly(
 
 
 @pytest.mark.component
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_unshrunk_replay_file_reproduces_original_run(
     scenario_file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

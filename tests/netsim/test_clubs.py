@@ -42,7 +42,7 @@ def test_founders_night_stalls_finality_under_rules_1_or_with_two_voters(nodes: 
     assert numbers["checkpoints_overdue"] == 0
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_stall_that_never_ends_is_counted_and_charted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "club-founder-leaves", "--nodes", "6", "--minutes", "1440", "--option", "rules=1", *WORDS]
     assert main([*words, "--out", str(tmp_path)]) == BROKE

@@ -184,7 +184,7 @@ def test_disk_faults_require_durability_scenario() -> None:
         recipe(named("agree-steady"), 5, 1, None, {}, Plan((MissingDisk(1, 60_000),)))
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_cli_reports_chunks_lost_with_their_storage_nodes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "gone.toml").write_text(
         'base = "durability"\nnodes = 20\nminutes = 8640\n[options]\ndepartures = 0\nliars = 0\nchunks = 20\n'

@@ -1,10 +1,13 @@
 """The link model: platform-independent tables and option validation."""
 
+import math
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 
 from consensus.encoding import encode
+from netsim.engine import links
 from netsim.engine.links import LOSSY, PRIVATE, TOR, LinkModel, exponential, lognormal
 from netsim.engine.seeds import derive
 
@@ -34,3 +37,12 @@ def test_presets_are_valid_and_invalid_fields_are_named() -> None:
 @pytest.mark.parametrize("sigma", [0, 1])
 def test_zero_spread_always_gives_median(sigma: int) -> None:
     assert set(lognormal(100, sigma)) == {100}
+
+
+@pytest.mark.parametrize(("scale", "sigma"), [(1, 1), (250, 500), (14_400_000, 3_000), (10**11, 500), (10**20, 10**5)])
+def test_quantiles_are_those_of_decimal_arithmetic_even_with_a_poor_maths_library(scale, sigma, monkeypatch):
+    poor = SimpleNamespace(exp=lambda x: math.exp(x) * (1 + 1e-12), log=lambda x: math.log(x) * (1 - 1e-12))
+    monkeypatch.setattr(links, "math", poor)
+    quick = lognormal.__wrapped__(scale, sigma), exponential.__wrapped__(scale)
+    monkeypatch.setattr(links, "_rounded", lambda scale, _, exact: max(1, int((scale * exact()).to_integral_value())))
+    assert quick == (lognormal.__wrapped__(scale, sigma), exponential.__wrapped__(scale))

@@ -76,7 +76,7 @@ async def inspect_report(path: Path) -> dict[str, Any]:
     return report | {"played": stepped + report["played"]}
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 @pytest.mark.extended
 async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "bootstrap", *QUICK, "--out", str(tmp_path), "--json"]) == 0
@@ -103,7 +103,7 @@ async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFi
     assert "Model" in seen["text"]
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 @pytest.mark.extended
 async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "agree-steady", "--nodes", "4", *SHORT_EPOCHS, "--seeds", "2", "--out", str(tmp_path)]) == 0
@@ -117,7 +117,7 @@ async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, caps
     assert all((tmp_path / link).exists() for link in links)
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 @pytest.mark.extended
 async def test_comparison_shows_two_runs_on_same_axes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     runs = [tmp_path / "a", tmp_path / "b"]

@@ -158,7 +158,7 @@ def test_report_is_written_without_development_packages(words: list[str], tmp_pa
         "import sys\n"
         "class Absent:\n"
         "    def find_spec(self, name, path=None, target=None):\n"
-        "        if name.partition('.')[0] in {'matplotlib', 'numpy', 'pytest', '_pytest', 'hypothesis', 'pygments'}:\n"
+        "        if name.partition('.')[0] in {'PIL', 'numpy', 'pytest', '_pytest', 'hypothesis', 'pygments'}:\n"
         "            raise ModuleNotFoundError(name, name=name)\n"
         "sys.meta_path.insert(0, Absent())\n"
     )
@@ -166,22 +166,9 @@ def test_report_is_written_without_development_packages(words: list[str], tmp_pa
     done = subprocess.run(
         command, check=False, capture_output=True, text=True, env={**os.environ, "PYTHONPATH": str(tmp_path)}
     )
-    assert (done.returncode, done.stderr) == (int(words[0] == "durability"), "")  # three days are inconclusive
-    assert "no PNG files because matplotlib is not installed" in done.stdout
+    errors = [line for line in done.stderr.splitlines() if not line.endswith(" left")]  # progress on a busy machine
+    assert (done.returncode, errors) == (int(words[0] == "durability"), [])  # three days are inconclusive
+    assert "no PNG files because Pillow is not installed" in done.stdout
     assert (tmp_path / "out" / "report.html").exists()
     assert list((tmp_path / "out").rglob("*.svg"))
     assert not list((tmp_path / "out").rglob("*.png"))
-
-
-def test_first_run_of_matplotlib_prints_nothing(tmp_path: Path) -> None:
-    """Matplotlib warns from a timer if building its font cache is slow. Here the timer fires at once."""
-    script = (
-        "import pathlib, threading\n"
-        "from netsim.results.chart import Axis, Figure, Panel\n"
-        "from netsim.results.png import draw\n"
-        "threading.Timer.start = lambda timer: (print('timer'), timer.function())\n"
-        f"draw(pathlib.Path({str(tmp_path)!r}), [Figure('a', 'a', 'a', (Panel(Axis('x'), Axis('y'), ()),))])\n"
-    )
-    environment = {**os.environ, "MPLCONFIGDIR": str(tmp_path)}
-    done = subprocess.run([sys.executable, "-c", script], check=False, capture_output=True, text=True, env=environment)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "timer\n", "")

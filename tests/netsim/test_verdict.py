@@ -139,7 +139,7 @@ def test_empty_fault_plan_is_refused(faults: str, run: Run) -> None:
     assert "the fault plan is empty" in result["error"]
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_every_form_of_the_report_has_the_evidence_and_the_command(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -203,7 +203,7 @@ def test_duration_needs_a_known_unit(text: str) -> None:
         parse(f'[[crash]]\nnode = 1\nat = "{text}"\n')
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_sweep_charts_the_result_against_the_option(run: Run) -> None:
     words = ("bootstrap", "--nodes", "3", "--minutes", "14")
     code, result = run(*words, "--option", "latency_ms=800,50", "--seeds", "2", "--out", "out")
@@ -236,7 +236,7 @@ def test_invalid_sweep_is_refused_before_any_run(options: tuple[str, ...], messa
     assert not Path("out").exists()
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_run_that_ends_as_finality_stalls_does_not_pass_and_charts_show_the_wait(run: Run) -> None:
     scenario = 'base = "agree-steady"\nnodes = 4\nminutes = 2\n[options]\nslot_s = 5\nhour_slots = 3\n'
     Path("late.toml").write_text(scenario + '[[faults.gone]]\nnodes = [1, 2, 3]\nat = "105s"\n')
@@ -286,7 +286,7 @@ def test_every_kind_of_series_in_a_sweep_is_drawn_as_png(tmp_path: Path) -> None
     assert (tmp_path / "sweep.png").read_bytes().startswith(b"\x89PNG")
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_sweep_marks_the_values_that_failed(run: Run) -> None:
     fast = ("--option", "slot_s=5", "--option", "hour_slots=3", "--option", "dead=20,60")
     assert run("agree-dead", "--nodes", "5", "--minutes", "4", *fast, "--out", "out")[0] == 1
@@ -294,7 +294,7 @@ def test_sweep_marks_the_values_that_failed(run: Run) -> None:
     assert [(one.label, one.points[0][0]) for one in chart.panels[0].series] == [("mean", 20), ("violated", 60)]
 
 
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_consensus_charts_keep_short_delays_and_equal_lines_visible(run: Run) -> None:
     run("agree-partition", "--nodes", "4", *SHORT, "--out", "out")
     charts = {figure.name: figure for figure in read(Path("out"))}

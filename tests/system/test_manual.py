@@ -44,6 +44,8 @@ RUN: Final = "lucid-node run"
 MODULES: Final = {"lucid-node": "node", "lucid-netsim": "netsim"}
 PLAIN: Final = re.compile(r"(?:(echo '[^']*') \| )?(lucid-(?:node|netsim) [^|&;<>`(]*)")
 """A command that needs a shell only for its words and for text on its input. The fork server can start it."""
+PROGRESS: Final = re.compile(r"^lucid-netsim: [\d.]+% .* left\n", re.MULTILINE)
+"""A line that a simulation prints only if the machine is slow or busy."""
 LANGUAGE_VARIABLES: Final = ("LANG", "LANGUAGE", "LC_ALL", "LC_MESSAGES")
 
 FOREGROUND: Final = {"run": r"lucid-node web link", "share": r"`help`", "connect": r"http://127\.0\.0\.1"}
@@ -182,7 +184,7 @@ class Terminal:
                 check=False,
             )
         assert done.returncode == 0, f"{command}\n{done.stdout.decode()[-2000:]}"
-        return done.stdout.decode()
+        return PROGRESS.sub("", done.stdout.decode())
 
     async def _start(self, text: str, environment: dict[str, str], ready: str) -> str:
         log = self._directory / f"{Path(environment['HOME']).name}-{text.split()[1]}.log"
