@@ -27,7 +27,7 @@ with permanent_imports():
     from netsim.engine.replay import Recipe
     from netsim.forecast import groups
     from netsim.network_rules import describe_network, describe_voters
-from netsim.replicas.holder import Arrive, Enter, Strike
+    from netsim.replicas.holder import Arrive, Enter, Strike
     from netsim.results import batch, batch_comparison, comparison, page, sweep
     from netsim.results import comparison_page as beside
     from netsim.results.lines import format_with_table, lines_of
