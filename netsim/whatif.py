@@ -23,7 +23,7 @@ from netsim.runs.single import seed_task
 from netsim.runs.tasks import Task, run_tasks
 from node.exits import UnavailableError
 
-COSTS: Final = {"durability": 4.0, "credits": 1.0, "overlay": 1.0, "consensus": 1.0, "voters": 1.0, "copies": 1.0}
+COSTS: Final = {"durability": 20, "consensus": 4, "overlay": 2, "credits": 2, "copies": 3, "voters": 1}
 """The relative CPU time of each part's runs, for the progress display."""
 
 

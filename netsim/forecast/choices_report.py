@@ -10,9 +10,9 @@ from netsim.results.page import document, render_chart_grid, render_charts, rend
 from netsim.results.run import capitalise
 
 Row = Mapping[str, Any]
-PLACEHOLDERS: Final = (
-    "$LINK is the invitation, and $ID2 the ID that `lucid-node status` shows on node 2. "
-    "For real use, give the network your own name and --mode mainnet."
+REMARKS: Final = (
+    "$LINK is the invitation, and $ID2 the ID that the status command shows on node 2.",
+    "For real use, give the network your own name and --mode mainnet.",
 )
 
 
@@ -34,7 +34,7 @@ def _best(forecast: Row, subject: str) -> Row:
 
 
 def _who(row: Row) -> str:
-    return ", ".join(f"{count} of {name}" for name, count in row["groups"].items())
+    return ", ".join(f"{count} × {name}" for name, count in row["groups"].items())
 
 
 def answer(forecast: Row) -> str:
@@ -97,7 +97,7 @@ def _copies_section(forecast: Row) -> _Section:
     notes = [*_shortfalls(forecast, "copies")]
     if _best(forecast, "copies")["unfetchable_hours"]:
         notes.append("copies are placed at random, and a recording waits while all holders of any one chunk are off")
-    source = "Simulated. The loss is calculated from the repair time, which includes a calculated time for the lines."
+    source = "Simulated. The loss, and the lines' part of the repair time, are calculated."
     return _Section("One-hour recordings", source, SummaryTable([head, *rows], frozenset({1})), notes)
 
 
@@ -140,7 +140,7 @@ def format_summary(forecast: Row) -> list[str]:
     lines += ["", "To create this network:"]
     for step in forecast["steps"]:
         lines += [f"  {step['on']}:", f"    {step['command']}"]
-    return [*lines, f"  {PLACEHOLDERS}"]
+    return [*lines, *(f"  {remark}" for remark in REMARKS)]
 
 
 def _bars(rows: Sequence[Row], subject: str, unit: str, value: Callable[[Row], float]) -> tuple[Panel]:
@@ -216,4 +216,4 @@ def page(forecast: Row) -> str:
         parts += [render_list("Notes", section.notes)] if section.notes else []
     parts.append("<h2>Create this network</h2>")
     parts += [f"<p>{text(capitalise(step['on']))}:</p><pre>{text(step['command'])}</pre>" for step in forecast["steps"]]
-    return document(title, [*parts, f"<p>{text(PLACEHOLDERS)}</p>"])
+    return document(title, [*parts, f"<p>{text(' '.join(REMARKS))}</p>"])

@@ -35,8 +35,6 @@ from node.overlay.replicas.custody import HOUR_MS
 CHUNKS_LEAST: Final = 36
 EPOCH_SLOTS: Final = 6
 """The most slots of a simulated epoch. Voters vote once per epoch, so more slots only add cost."""
-SAMPLED_SEGMENTS: Final = 2
-"""The size of a challenge's sample. Like a real one, it covers only a few of the replicas that two nodes share."""
 SETTLING_DAYS: Final = 2
 """The time in which holders that slept through a placement learn of each other."""
 OBSERVED_DAYS: Final = 7
@@ -115,9 +113,7 @@ class ClubStorage:
         faultless = dict.fromkeys(("departures", "shocks", "away", "disks"), 0)
         options: dict[str, Any] = {**named("durability").options, **durability_options(club.network), **faultless}
         options["copies"] = copies
-        self._population = population = Population(
-            seed, options, replace(limits_of(options), holder_segments=SAMPLED_SEGMENTS)
-        )
+        self._population = population = Population(seed, options, limits_of(options))
         population.share_disks([group.disk_gb for group in members], REPLICA_BYTES / self._chunk_gb)
         population.create_world(len(members), ())
         self._world, self._census = population.world, population.census
