@@ -17,7 +17,7 @@ from node.virtual_desktops.x_server import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError
 
 FRESH_SIZE: Final = (1280, 720)
-SIDE_MIN: Final = 320
+SIDE_MIN: Final = 240
 SIDE_MAX: Final = 2560
 """The limits of the width and the height. The X server allocates a square of SIDE_MAX, which takes 26 MB."""
 PIXELS_MAX: Final = 2560 * 1440
@@ -60,19 +60,22 @@ class DisplayResizer:
             self._requested.set()
 
     async def run(self) -> None:
-        """Apply the requests until cancelled."""
+        """Apply the requests until cancelled. One that a large window prevents is repeated until that has closed."""
         while True:
             await self._requested.wait()
             self._requested = trio.Event()
             try:
-                await trio.to_thread.run_sync(self._apply, *self._wanted, abandon_on_cancel=True)
+                if not await trio.to_thread.run_sync(self._apply, *self._wanted, abandon_on_cancel=True):
+                    self._requested.set()
             except NoDisplayError as error:
                 self._warn(f"the desktop keeps its size: {error}")
             await trio.sleep(INTERVAL_S)
 
-    def _apply(self, width: int, height: int) -> None:
+    def _apply(self, width: int, height: int) -> bool:
+        """Get as close to a size as the windows allow, and return whether it was reached."""
         if size := fit_size(*make_room(self.display, width, height)):
             resize_display(self.display, *size)
+        return size == (width, height)
 
 
 @asynccontextmanager

@@ -69,6 +69,8 @@ def make_room(display: str, width: int, height: int) -> tuple[int, int]:
                 if not all(has_flag(connection, window, "STATE", f"MAXIMIZED_{way}") for way in ("HORZ", "VERT")):
                     frames.append((window, across, down))
         width, height = width - width % 2, height - height % 2  # for H.264; the pixel added above makes this round up
+        if (width, height) == (screen.width, screen.height):  # the guest may have moved a window aside
+            return width, height
         for window, across, down in frames:
             x, new_width = _fit_span(*across, left, width - panel_width)
             y, new_height = _fit_span(*down, top, height - panel_height)

@@ -76,10 +76,8 @@ class Program:
 
         return (await awaited("event", received))[0]
 
-    async def shrinks(self, wanted, expected=None):
-        async with running_resizer(self.display, pytest.fail) as resizer:
-            resizer.request(*wanted)
-            await awaited(f"screen of {expected or wanted}", lambda: screen_size(self.display) == (expected or wanted))
+    async def has_size(self, *size):
+        await awaited(f"screen of {size}", lambda: screen_size(self.display) == size)
 
     async def do(self, *words):
         await xdotool(self.display, *words)
@@ -126,7 +124,7 @@ async def test_list_and_alt_tab_reach_every_window_and_go_with_the_second(tmp_pa
 
 
 async def test_dialog_is_moved_kept_in_view_and_closed_but_offers_no_menu(tmp_path):
-    async with application(tmp_path) as program:
+    async with application(tmp_path) as program, running_resizer(program.display, pytest.fail) as resizer:
         main = await program.open(b"Editor")
         dialog = await program.open(b"Save As", main)
         left, top, _, _ = program.frame(dialog)
@@ -144,12 +142,16 @@ async def test_dialog_is_moved_kept_in_view_and_closed_but_offers_no_menu(tmp_pa
         dialog.set_wm_normal_hints(flags=Xutil.PMinSize, min_width=100, min_height=351)
         needed = 351 + sum(program.property("_NET_FRAME_EXTENTS", dialog)[2:])
         needed += needed % 2
-        await program.shrinks((420, 340), (420, needed))
+        resizer.request(420, 264)
+        await program.has_size(420, needed)
         await program.ends_at(main, needed)
         await program.fits(dialog, 420, needed)
         _, top, right, _ = program.frame(dialog)
         await program.do("mousemove", right - 12, top + 10, "click", 1)
         assert await program.receiver() == dialog
+        dialog.destroy()
+        await program.ends_at(main, 264)
+        await program.has_size(420, 264)
 
 
 async def test_default_desktop_brings_windows_back_above_its_panel(tmp_path, monkeypatch):
@@ -158,6 +160,7 @@ async def test_default_desktop_brings_windows_back_above_its_panel(tmp_path, mon
     async with (
         virtual_display(WIDTH, SCREEN_HEIGHT) as display,
         fresh_desktop(display, tmp_path / "node", print, sandboxed=False),
+        running_resizer(display, pytest.fail) as resizer,
     ):
         with closing(open_display(display)) as connection:
             program = Program(display, connection)
@@ -167,7 +170,8 @@ async def test_default_desktop_brings_windows_back_above_its_panel(tmp_path, mon
             minimised = await program.open(b"Minimised")
             await program.do("windowmove", "--sync", terminal.id, 420, 330, "windowmove", minimised.id, 390, 150)
             await program.do("windowminimize", "--sync", minimised.id)
-            await program.shrinks((560, 400))
+            resizer.request(560, 400)
+            await program.has_size(560, 400)
             await program.do("windowactivate", "--sync", minimised.id)
             for window in (terminal, minimised):
                 await program.fits(window, 560, 400 - panel)
