@@ -1,5 +1,6 @@
 """Stops a paste if the desktop's clipboard no longer holds what its guest copied or sent. Only the desktop can know."""
 
+from collections.abc import Mapping
 from math import inf
 from typing import Final
 
@@ -32,6 +33,11 @@ class PasteCheck:
             self.note_change(self._actor if trio.current_time() < self._acted_at + COPY_S else None)
         if owner_is_active:
             self._actor = None
+
+    async def write(self, node: NodeId, content: str | Mapping[str, bytes]) -> bool:
+        """Put a guest's text or other content on the clipboard, and return whether the desktop accepted it."""
+        self.note_change(node)
+        return await (self._clipboard.put(content) if isinstance(content, str) else self._clipboard.offer(content))
 
     def note_change(self, node: NodeId | None) -> None:
         """Note that a guest, or else the owner or a program, replaces the clipboard's content."""

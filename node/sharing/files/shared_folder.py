@@ -262,8 +262,7 @@ class SharedFiles:
         self._desktop.audit(Right.PASTE, node=node.hex(), files=len(paths))
         self._desktop.spend(node, Right.PASTE)
         content = {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
-        self._desktop.pastes.note_change(node)
-        if not await self._desktop.clipboard.offer(content):
+        if not await self._desktop.pastes.write(node, content):
             self._desktop.input.refuse_upload(node)
 
     # ------------------------------------------------------------------ guests
@@ -342,8 +341,7 @@ class SharedFiles:
     async def _receive_picture(self, coming: _ResumableTransfer, upload: _Upload) -> None:
         part = ImageUpload(upload.size)
         await self._take(coming, part)
-        self._desktop.pastes.note_change(coming.node)
-        if not await self._desktop.clipboard.offer({PICTURE: part.content.getvalue()}):
+        if not await self._desktop.pastes.write(coming.node, {PICTURE: part.content.getvalue()}):
             self._desktop.input.refuse_upload(coming.node)
 
     async def _take(self, coming: _ResumableTransfer, part: PartialUpload) -> None:

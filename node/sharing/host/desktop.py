@@ -166,6 +166,13 @@ class SharedDesktop:
             self.grants.give(guest.node, level)
         self.send_status()
 
+    def stop_asking(self) -> None:
+        """Admit the guests who have agreed to the recording, and later ones as soon as they have."""
+        self.guest_list.asks = False
+        for guest in self.guest_list:
+            if guest.signature and not (guest.is_approved or guest.ending):
+                self.admit(guest)
+
     def allow(self, right: Right, *, yes: bool = True, once: bool = False, node: NodeId | None = None) -> None:
         """Allow or deny a right at once, optionally for one use or one guest. Raises PolicyViolationError."""
         if self.grants.change(right, yes=yes, once=once, node=node):
@@ -421,8 +428,7 @@ class SharedDesktop:
             return False
         self.note(guest, "paste", characters=len(text))
         self.spend(guest.node, Right.PASTE)  # first, so that no other guest can use it meanwhile
-        self.pastes.note_change(guest.node)
-        return await self.clipboard.put(text)
+        return await self.pastes.write(guest.node, text)
 
     async def release(self) -> None:
         """Cancel a drag that its guest cannot finish, for example after a right has been revoked."""

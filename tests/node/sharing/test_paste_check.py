@@ -25,7 +25,7 @@ async def test_guest_pastes_own_copy_and_another_guest_is_told(autojump_clock):
     await trio.sleep(60)
     assert await check.prepare(ANN, PASTE)
     await expect_one_stop(check, BOB)
-    check.note_change(BOB)
+    assert await check.write(BOB, "text")
     assert await check.prepare(BOB, PASTE)
     await expect_one_stop(check, ANN)
 
