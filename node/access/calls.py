@@ -4,6 +4,7 @@ from typing import Final, NotRequired, TypedDict
 
 from node.control.client import NoDaemonError, ask
 from node.control.declaration import DaemonCall, NoFields
+from node.exits import UnavailableError
 from node.home.data_directory import Home
 
 
@@ -26,6 +27,8 @@ class ListenerState(TypedDict):
     """Those of `visits` that the owner has yet to admit."""
     failing: NotRequired[list[str]]
     """Those of `desktops` whose command has failed, and waits for its next attempt."""
+    transfers: NotRequired[str]
+    """The listener's `~/Transfers`. A command may run with another HOME."""
 
 
 class KeepVisitArguments(TypedDict):
@@ -47,4 +50,12 @@ def apply_changes(home: Home) -> ListenerState | None:
     try:
         return ask(home.access_local, APPLY)
     except NoDaemonError:
+        return None
+
+
+def listener_state(home: Home) -> ListenerState | None:
+    """Return the listener's state, or None if none runs or it does not respond."""
+    try:
+        return apply_changes(home)
+    except UnavailableError:
         return None

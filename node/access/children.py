@@ -141,6 +141,20 @@ class DeviceExpiry:
 
 
 @dataclass(frozen=True, slots=True)
+class AdmitDevice:
+    """Tells a visit's process that its device no longer has to wait for the owner."""
+
+    admit: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class VisitNotice:
+    """Gives a visit's process a notice for its guest."""
+
+    notice: str
+
+
+@dataclass(frozen=True, slots=True)
 class StopVisit:
     """Tells a visit's process to end its session, and why."""
 

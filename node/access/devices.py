@@ -26,6 +26,7 @@ from node.text.value_parsers import line
 from node.tor.onion import SUFFIX, onion_of
 from pipeline import durable
 from pipeline.proofs.policy import Policy
+from pipeline.proofs.rights import Right
 
 CLOCK_TOLERANCE_MS: Final = 600_000
 """How far the clock may be behind a device's last use before its expiry can no longer be judged."""
@@ -114,7 +115,7 @@ class AccessDevice:
     @property
     def transfers_files(self) -> bool:
         """Whether it may upload or download."""
-        return bool({"upload", "download"} & {*self.rights})
+        return bool({Right.UPLOAD, Right.DOWNLOAD} & {*self.rights})
 
 
 @dataclass(frozen=True, slots=True)

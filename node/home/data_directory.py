@@ -460,6 +460,10 @@ def downloads() -> Path:
     return own / "Downloads"
 
 
+TRANSFERS_ON_DESKTOP: Final = "~/Transfers"
+"""Where a desktop's programs find transferred files, in a sandbox and as this user."""
+
+
 def user_transfers() -> Path:
     """Return the directory with the transferred files of the devices that work as this user."""
     return _user_home() / "Transfers"

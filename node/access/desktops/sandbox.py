@@ -9,7 +9,7 @@ from node.access.devices import load_record
 from node.alerts import Alert, queue_alert
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
-from node.virtual_desktops.sandbox.bubblewrap import TRANSFERS, private_folders, sandbox_problem, wrap_command
+from node.virtual_desktops.sandbox.bubblewrap import create_guest_home, private_folders, sandbox_problem, wrap_command
 from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
 from pipeline.sources.x11.display import authority
 
@@ -24,8 +24,7 @@ def prepare_transfers(home: Home, device: str) -> Path:
     root = desktop_files(home, device)
     (root / "transfers").mkdir(mode=0o700, parents=True, exist_ok=True)
     with suppress(FileExistsError):
-        (root / "home").mkdir(mode=0o700)
-        (root / "home" / "Transfers").symlink_to(TRANSFERS)
+        create_guest_home(root / "home")
     return root / "transfers"
 
 

@@ -3,22 +3,26 @@
 from pathlib import Path
 from typing import Final
 
+from node.access.calls import ListenerState
 from node.access.desktops.sandbox import desktop_files, prepare_transfers
 from node.access.devices import AccessDevice
 from node.appliance.access_units import account_transfers
 from node.exits import UnavailableError
-from node.home.data_directory import Home, user_transfers
+from node.home.data_directory import TRANSFERS_ON_DESKTOP, Home, user_transfers
 
 _ID_CHARACTERS: Final = 8
 
 
-def transfer_directory(home: Home, device: AccessDevice) -> Path:
-    """Return a device's directory. Only the devices of one `--account` share theirs, and a new name changes nothing."""
+def transfer_directory(home: Home, device: AccessDevice, listener: ListenerState | None = None) -> Path:
+    """Return a device's directory. Only the devices of one `--account` share theirs, and a new name changes nothing.
+
+    A process that the listener has not started passes its state, because it may have another home directory.
+    """
     if account := device.desktop.account:
         return account_transfers(account)
     if device.desktop.has_sandbox:
         return desktop_files(home, device.id) / "transfers"
-    return user_transfers() / device.id[:_ID_CHARACTERS]
+    return Path((listener and listener.get("transfers")) or user_transfers()) / device.id[:_ID_CHARACTERS]
 
 
 def open_transfers(home: Home, device: AccessDevice, *, is_virtual: bool) -> str:
@@ -32,5 +36,5 @@ def open_transfers(home: Home, device: AccessDevice, *, is_virtual: bool) -> str
         return str(path)
     if device.desktop.has_sandbox:
         prepare_transfers(home, device.id)
-        return "~/Transfers" if is_virtual else str(path.absolute())
-    return f"~/Transfers/{path.name}"
+        return TRANSFERS_ON_DESKTOP if is_virtual else str(path.absolute())
+    return f"{TRANSFERS_ON_DESKTOP}/{path.name}"

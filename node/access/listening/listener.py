@@ -2,7 +2,7 @@
 
 import signal
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final
 
@@ -26,20 +26,21 @@ from node.access.listening.gateway import AccessGateway
 from node.access.listening.publication import Publication
 from node.access.listening.sign_in import SignInGuard
 from node.access.reports import AccessReports
-from node.access.visiting.endings import STOPPING
+from node.access.visiting.endings import SAVE_NOW, STOPPING
 from node.access.visiting.valid_settings import SettingsKeeper
 from node.access.visiting.visits import Visits
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.exits import CheckFailedError, CommandError, UnavailableError
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.files.file_lock import file_lock
-from node.home.data_directory import Home
+from node.home.data_directory import Home, user_transfers
 from node.runtime.log import EventLog
 from node.runtime.nursery import bare_nursery
 from node.runtime.serving import BACKLOG
 from node.sharing.calls import LINK, RENEW
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.links.sign_in_messages import SignIn, encode_ticket
+from node.text.console import span
 from node.upkeep.declaration import UpkeepCatalog
 from node.upkeep.schedule import UpkeepHost
 from node.upkeep.scheduler import UpkeepScheduler
@@ -52,6 +53,8 @@ LOCKED: Final = "the vault's passphrase has changed: run `sudo lucid-node access
 CHECK_S: Final = 1.0
 IDLE_CHECK_S: Final = 30.0
 """The intervals at which the stored state is applied without being asked, during a visit and otherwise."""
+SAVING_S: Final = 20
+"""How long a stop waits for guests who would lose their application. systemd allows 60 seconds, including sealing."""
 
 
 class _Keys:
@@ -235,9 +238,31 @@ async def serve_access(
                 listener.reports.on_alert = listener.visits.on_sealed = upkeep.wake
                 outer.start_soon(upkeep.run)
                 nursery.start_soon(_follow, listener, publication)
-                await anext(signals)
+                await _wait_for_stop(listener.visits, signals, log)
                 nursery.cancel_scope.cancel()
             outer.cancel_scope.cancel()
+
+
+async def _wait_for_stop(visits: Visits, signals: AsyncIterator[int], log: EventLog) -> None:
+    """Wait for a signal, and then let guests save their work, until they have left or a second signal comes."""
+
+    async def wait_for_saving() -> None:
+        with trio.move_on_after(SAVING_S):
+            for visit in working:
+                await visit.has_ended.wait()
+        nursery.cancel_scope.cancel()
+
+    await anext(signals)
+    visits.refuse(STOPPING)
+    working = [visit for visit in visits.running if visit.risks_work]
+    for visit in working:
+        visit.say(SAVE_NOW.format(span(1000 * SAVING_S)))
+        ending = f"the visit and its application end in {SAVING_S} seconds, or at a second signal"
+        log.warning("access.stopping", device=visit.device.name, warning=ending)
+    async with bare_nursery() as nursery:
+        nursery.start_soon(wait_for_saving)
+        await anext(signals)
+        nursery.cancel_scope.cancel()
 
 
 async def _follow(listener: AccessListener, publication: Publication) -> None:
@@ -253,6 +278,10 @@ async def _apply(listener: AccessListener, publication: Publication) -> None:
 
 
 def _control(home: Home, listener: AccessListener, publication: Publication, log: EventLog) -> ControlServer:
+    transfers = ""
+    with suppress(UsageError):  # a container's user may have no home directory
+        transfers = str(user_transfers())
+
     async def apply(_request: Request[NoFields]) -> ListenerState:
         await _apply(listener, publication)
         is_locked = await listener.keys.is_locked()
@@ -265,6 +294,7 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
             "desktops": listener.desktops.devices,
             "waiting": [visit.device.id for visit in listener.visits.running if visit.is_waiting],
             "failing": listener.desktops.failing,
+            "transfers": transfers,
         }
 
     async def keep_visit(request: Request[KeepVisitArguments]) -> NoFields:

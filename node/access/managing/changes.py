@@ -5,7 +5,7 @@ from math import inf
 from typing import Literal, TypeVar
 
 from consensus.ids import NodeId
-from node.access.calls import KEEP_VISIT, KeepVisitArguments, apply_changes
+from node.access.calls import KEEP_VISIT, KeepVisitArguments, apply_changes, listener_state
 from node.access.desktops.sandbox import prepare_transfers
 from node.access.devices import AccessDevice, DeviceDesktop, Factor, change_refusal, editing, keeps_former_desktop
 from node.access.managing.actions import AddedDevice, DeviceRequest, expiry_after, new_credential
@@ -83,10 +83,7 @@ class DeviceChange:
 
     def check_visit(self, home: Home, device: AccessDevice) -> bool:
         """Return whether the device is visiting. Raises UsageError if its user might never see the new secret."""
-        try:
-            listener = apply_changes(home)
-        except UnavailableError:  # it relays no visit then, and `change_device` reports it after storing the change
-            return False
+        listener = listener_state(home)  # one that does not respond relays no visit, and `change_device` reports it
         is_visiting = listener is not None and device.id in listener["visits"]
         if is_visiting and self.keeps_visit is None and (self.new_password or self.totp):
             raise UsageError(

@@ -16,6 +16,7 @@ from node.text.console import shell_word
 from node.tor.reachability import AddressState
 from node.virtual_desktops.application.command import application_name
 from pipeline.clock import wall_ms
+from pipeline.proofs.rights import CONTROL
 
 
 class AccessDeviceRow(TypedDict):
@@ -86,7 +87,7 @@ def access_overview(home: Home) -> AccessOverview:
             session_command=device.desktop.session,
             application=device.desktop.application and application_name(device.desktop.application),
             home=sandbox_home(home, device),
-            transfers=usable_transfers(home, device),
+            transfers=usable_transfers(home, device, listener),
             layout=device.desktop.layout,
             storage_bytes=device.desktop.storage_bytes,
             owner=device.is_owner,
@@ -128,9 +129,9 @@ def sandbox_home(home: Home, device: AccessDevice) -> str | None:
     return str(desktop_files(home, device.id) / "home") if device.desktop.has_sandbox else None
 
 
-def usable_transfers(home: Home, device: AccessDevice) -> str | None:
+def usable_transfers(home: Home, device: AccessDevice, listener: ListenerState | None) -> str | None:
     """Return the directory of a device's uploads and downloads, if it may make any."""
-    return str(transfer_directory(home, device)) if device.transfers_files else None
+    return str(transfer_directory(home, device, listener)) if device.transfers_files else None
 
 
 def client_key_text(key: bytes) -> str:
@@ -161,7 +162,7 @@ def device_warnings(device: AccessDevice) -> list[str]:
 
 def separation_warning(device: AccessDevice) -> str:
     """Return how a device's guest could reach the keys, the recordings and the device list; empty if they cannot."""
-    if not {"keyboard", "mouse"} & {*device.rights}:
+    if not CONTROL & {*device.rights}:
         return ""
     reach = "your keys, your recordings and the list of devices"
     if device.desktop.choice is not DesktopChoice.VIRTUAL:

@@ -8,6 +8,7 @@ from pipeline.proofs.manifest import public_reason
 from pipeline.stores import FULL
 
 STOPPING: Final = "the machine or its access service is shutting down or restarting: sign in again later"
+SAVE_NOW: Final = "Save your work now: the machine or its access service is stopping. The application closes in {}."
 INTERRUPTED: Final = "the machine's access service or the recorder was stopped: sign in again"
 DECLINED: Final = "you have left without agreeing to the recording: sign in again"
 RESCUE_OVER: Final = "the time for a rescue visit is over: sign in again"

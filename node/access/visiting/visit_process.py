@@ -16,12 +16,14 @@ with permanent_imports():
 
     from consensus.ids import NodeId, SessionId
     from node.access.children import (
+        AdmitDevice,
         DeviceExpiry,
         GuestAdmitted,
         GuestWaiting,
         IdleLimit,
         StopVisit,
         VisitEnded,
+        VisitNotice,
         VisitOrder,
         VisitSession,
         run_child,
@@ -155,20 +157,24 @@ class _VisitObserver(ShareObserver):
             self._commands.desktop.send_status()
 
     async def follow_orders(self) -> None:
-        """Take on new time limits, and end the visit when the listener says so or has gone."""
-        while order := await self._channel.receive(IdleLimit, DeviceExpiry, StopVisit):
+        """Take on changes and notices, and end the visit when the listener says so or has gone."""
+        while order := await self._channel.receive(IdleLimit, DeviceExpiry, AdmitDevice, VisitNotice, StopVisit):
             match order:
-                case IdleLimit(idle_s) if idle_s != self._idle_s:
+                case IdleLimit(idle_s):
                     self._idle_s = idle_s
                     self._idle_watch.cancel()
                 case DeviceExpiry(expires):
                     self._expires = expires
+                case AdmitDevice() if self._commands:
+                    self._commands.desktop.stop_asking()
+                case VisitNotice(notice) if self._commands:
+                    self._commands.desktop.say(notice, is_notice=True)
                 case StopVisit(why, is_handed_over):
                     if is_handed_over:
                         self.handover.set()
                     await self._end(why)
                     return
-                case _:  # an unchanged idle limit keeps counting
+                case _:  # the listener sends nothing else before the session has started
                     pass
         await self._end_without_listener()
 

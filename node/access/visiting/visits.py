@@ -15,6 +15,7 @@ import trio
 
 from consensus.ids import Millis
 from node.access.children import (
+    AdmitDevice,
     DesktopDescription,
     DeviceExpiry,
     GuestAdmitted,
@@ -22,6 +23,7 @@ from node.access.children import (
     IdleLimit,
     StopVisit,
     VisitEnded,
+    VisitNotice,
     VisitOrder,
     VisitSession,
     expect_message,
@@ -83,8 +85,8 @@ class DeviceSession:
         self.is_waiting = device.needs_admission
         self.kept_credentials = set[str]()
         """The new second factors that the owner lets this visit outlast."""
-        self._limits = device.idle_s, device.expires
-        self._limits_changed = trio.Event()
+        self._idle_s, self._expires = device.idle_s, device.expires
+        self._orders, self._unsent = trio.open_memory_channel[IdleLimit | DeviceExpiry | AdmitDevice | VisitNotice](inf)
         self.application: _ApplicationDesktop | None = None
         self.is_handed_over = False
         """Whether the device's next visit has taken over the application."""
@@ -109,23 +111,34 @@ class DeviceSession:
                 relay.deadline = trio.current_time() + GOODBYE_S
 
     def apply_change(self, current: AccessDevice) -> None:
-        """Follow the stored device: take on its time limits, and end if it has lost a permission."""
+        """Follow the stored device: end if it has lost a permission, or else take on its limits and admission."""
         if current.credential in self.kept_credentials:
             current = replace(current, credential=self.device.credential)
         if why := change_refusal(self.device, current):
             self.end(why)
-        elif (current.idle_s, current.expires) != self._limits:
-            self._limits = current.idle_s, current.expires
-            self._limits_changed.set()
+            return
+        if current.idle_s != self._idle_s:
+            self._orders.send_nowait(IdleLimit(current.idle_s or 0))
+        if current.expires != self._expires:
+            self._orders.send_nowait(DeviceExpiry(current.expires or Millis(0)))
+        self._idle_s, self._expires = current.idle_s, current.expires
+        if self.is_waiting and not current.needs_admission:
+            self.device, self.is_waiting = replace(self.device, needs_admission=False), False
+            self._orders.send_nowait(AdmitDevice())
 
-    async def send_limits(self, channel: ChildChannel) -> None:
-        """Pass each new idle limit and expiry on to the visit's process, until cancelled."""
-        while True:
-            await self._limits_changed.wait()
-            self._limits_changed = trio.Event()
-            idle_s, expires = self._limits
-            await channel.send(IdleLimit(idle_s or 0))
-            await channel.send(DeviceExpiry(expires or Millis(0)))
+    @property
+    def risks_work(self) -> bool:
+        """Whether its guest is connected to an application that ends with the visit."""
+        return bool(self.application and self._connections) and not self.is_waiting
+
+    def say(self, notice: str) -> None:
+        """Show the guest a notice."""
+        self._orders.send_nowait(VisitNotice(notice))
+
+    async def send_orders(self, channel: ChildChannel) -> None:
+        """Pass changes and notices on to the visit's process, until cancelled."""
+        async for order in self._unsent:
+            await channel.send(order)
 
     def give_way(self, successor: "DeviceSession") -> None:
         """End in favour of the device's next visit. That gets the application if this one could have gone on."""
@@ -214,9 +227,13 @@ class Visits:
         """Return whether a visit of a device has a desktop with one application."""
         return any(visit.device.id == device and visit.application for visit in self._unsealed)
 
+    def refuse(self, reason: str) -> None:
+        """Refuse further visits."""
+        self._closing = reason
+
     def close(self, reason: str) -> None:
         """End all visits, and refuse further ones."""
-        self._closing = reason
+        self.refuse(reason)
         for visit in self.running:
             visit.end(reason)
 
@@ -370,7 +387,7 @@ class Visits:
 
         async with bare_nursery() as nursery:
             nursery.start_soon(stop_when_ended)
-            nursery.start_soon(visit.send_limits, channel)
+            nursery.start_soon(visit.send_orders, channel)
             visit.has_started.set()
             await self._reports.started(visit.device, visit.session, is_virtual=is_virtual, rescue=visit.rescue)
             kinds = VisitEnded, GuestAdmitted, GuestWaiting, VisitSession

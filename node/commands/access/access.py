@@ -74,6 +74,7 @@ def _define_list(parser: CommandParser) -> None:
 def _define_serve(parser: CommandParser) -> None:
     parser.describe(
         logged(run_serve),
-        "Use this where there is no systemd. It publishes nothing while access is off.",
+        "Use this where there is no systemd. It publishes nothing while access is off. "
+        "When it is stopped, guests of an --app device get 20 seconds to save; a second Ctrl-C stops it at once.",
         examples=["lucid-node access serve"],
     )

@@ -8,10 +8,19 @@ from typing import Final
 
 import trio
 
+from node.access.calls import listener_state
 from node.access.desktops.control import restart_desktop
 from node.access.desktops.sandbox import desktop_files
 from node.access.desktops.transfers import transfer_directory
-from node.access.devices import AccessDevice, AccessRecord, DeviceState, Factor, device_state, load_record
+from node.access.devices import (
+    AccessDevice,
+    AccessRecord,
+    DesktopChoice,
+    DeviceState,
+    Factor,
+    device_state,
+    load_record,
+)
 from node.access.managing.actions import AddedDevice, change_address, confirm_device, rename_device, revoke_device
 from node.access.managing.changes import change_device
 from node.access.managing.grants import given_grants
@@ -51,6 +60,7 @@ _WAYS_TO_RUN: Final = {
     "processes": "running processes",
 }
 _NEW_LINKS: Final = "Every device then needs its new link."
+WORK_LOST: Final = "Any application that was running there is closed, and its unsaved work is lost."
 
 
 def describe_state(overview: AccessOverview) -> str:
@@ -182,7 +192,7 @@ def run_link(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Change a device. Exit with 1 if the user declines, and with 3 if the listener does not confirm it."""
-    change = read_device_change(args)
+    change, warning = read_device_change(args), ""
     # The change ends the device's visit, in which the owner may be typing this, so a later warning is not enough.
     if console.is_interactive and not console.as_json:
         warning = change.new_admission_warning(_record(home).find(args.name), home.path.stat().st_uid)
@@ -200,6 +210,8 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"Idle limit: {span(1000 * device.idle_s) if device.idle_s else 'none'}.")
     if changed.visit:
         console.say("This has ended its running visit." if changed.visit == "ended" else "Its running visit continues.")
+    if changed.visit == "ended" and device.desktop.application:
+        console.say(WORK_LOST)
     secrets = print_secrets(console, changed)
     if changed.loses_desktop:
         console.say(
@@ -208,7 +220,7 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     elif changed.needs_restart:
         console.say(f"Its desktop runs as before, until `lucid-node access restart {shell_word(device.name)}`.")
-    console.warn(*filter(None, [*device_warnings(device), changed.problem]))
+    console.warn(*(text for text in (*device_warnings(device), changed.problem) if text not in {"", warning}))
     _warn_if_refused(console, home, [device])
     console.result(
         {
@@ -248,7 +260,10 @@ def run_revoke(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Revoke a device, and offer a new address."""
     device = revoke_device(home, args.name)
     console.say(f"Revoked “{device.name}”. Any visit and virtual desktop of it have ended.")
-    files = desktop_files(home, device.id) if device.desktop.has_sandbox else transfer_directory(home, device)
+    if device.desktop.choice is not DesktopChoice.LOGIN:
+        console.say(WORK_LOST)
+    transfers = transfer_directory(home, device, listener_state(home))
+    files = desktop_files(home, device.id) if device.desktop.has_sandbox else transfers
     if os.path.exists(files):
         console.say(f"Its files remain in {files}")
     if account := remaining_account(home, device):
@@ -395,6 +410,7 @@ def define_revoke(parser: CommandParser) -> None:
     """Define `lucid-node access revoke`."""
     parser.describe(
         logged(run_revoke),
+        "Its visit and its virtual desktop end at once, and unsaved work is lost. "
         "At a terminal, it then offers to replace the address.",
         examples=["lucid-node access revoke laptop --new-address"],
     )

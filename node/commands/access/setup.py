@@ -5,11 +5,10 @@ import os
 import shlex
 import sys
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.access.calls import apply_changes
+from node.access.calls import apply_changes, listener_state
 from node.access.devices import load_record
 from node.access.machine.diagnosis import check_machine
 from node.access.machine.trial import desktop_problems
@@ -17,7 +16,14 @@ from node.access.managing.actions import AddedDevice, DeviceRequest, add_device,
 from node.access.managing.overview import access_overview, device_warnings, sandbox_home, usable_transfers
 from node.appliance import access_units, service
 from node.commands.access.device_options import add_device_options, read_device_request
-from node.commands.access.devices import describe_state, describe_suspended, link_fields, print_link, print_secrets
+from node.commands.access.devices import (
+    WORK_LOST,
+    describe_state,
+    describe_suspended,
+    link_fields,
+    print_link,
+    print_secrets,
+)
 from node.commands.getting_started.init import BACK_UP_KEYS
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, UNAVAILABLE, UnavailableError, UsageError
@@ -77,9 +83,12 @@ def run_on(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def run_off(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Turn access off."""
+    was_on = home.access_on.exists()
     turn_off(home)
     note = " The address and the devices are kept for `lucid-node access on`." if home.access.exists() else ""
     console.say(f"Unattended access is off.{note}")
+    if was_on:
+        console.say(f"All visits and virtual desktops have ended. {WORK_LOST}")
     console.result({"on": False})
     return DONE
 
@@ -145,16 +154,10 @@ def _unlock_or_create(args: argparse.Namespace, home: Home, console: Console) ->
 
 def _wait_for_listener(home: Home) -> None:
     end = time.monotonic() + START_S
-    while not _is_ready(home):
+    while not (state := listener_state(home)) or state["locked"]:
         if time.monotonic() > end:
             raise UnavailableError("the service has not started: find the cause with `journalctl -u lucid-access -e`")
         time.sleep(POLL_S)
-
-
-def _is_ready(home: Home) -> bool:
-    with suppress(UnavailableError):  # it is restarting
-        return (state := apply_changes(home)) is not None and not state["locked"]
-    return False
 
 
 def _device_request(args: argparse.Namespace, home: Home, console: Console) -> DeviceRequest | None:
@@ -174,7 +177,7 @@ def _print_device(console: Console, home: Home, added: AddedDevice) -> dict[str,
     fields["home"] = directory = sandbox_home(home, device)
     if directory and device.desktop.application:
         console.say(f"The application's home directory is {directory}")
-    if transfers := usable_transfers(home, device):
+    if transfers := usable_transfers(home, device, listener_state(home)):
         console.say(f"Its uploads and downloads are in {transfers}")
     console.warn(*device_warnings(device))
     return fields | {"transfers": transfers, "warnings": device_warnings(device)}
@@ -213,7 +216,11 @@ def define_add(parser: CommandParser) -> None:
 
 def define_off(parser: CommandParser) -> None:
     """Define `lucid-node access off`."""
-    parser.describe(logged(run_off), "The address and the devices are kept.", examples=["lucid-node access off"])
+    parser.describe(
+        logged(run_off),
+        "Visits and virtual desktops end at once, and unsaved work is lost. The address and the devices are kept.",
+        examples=["lucid-node access off"],
+    )
 
 
 def define_uninstall(parser: CommandParser) -> None:

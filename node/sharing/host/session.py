@@ -16,7 +16,7 @@ from node.alerts import queue_alert
 from node.alerts.anomalies import RefusedGuests
 from node.control.client import ask
 from node.exits import CheckFailedError, CommandError, UnavailableError
-from node.home.data_directory import Home, display, downloads
+from node.home.data_directory import TRANSFERS_ON_DESKTOP, Home, display, downloads
 from node.net.multiaddrs import encode_multiaddr
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recording.recorder import Recorder
@@ -186,7 +186,7 @@ class SharingHost:
         """Return where guests find their files. Only a device is told of a directory outside a sandbox."""
         if device := self._context.device:
             return device.transfers_on_desktop
-        return "~/Transfers" if self._context.display.transfers else ""
+        return TRANSFERS_ON_DESKTOP if self._context.display.transfers else ""
 
     async def run(self) -> None:
         """Accept guests' connections and the owner's commands until cancelled."""

@@ -34,7 +34,7 @@ from pipeline.sources.x11.display import entries
 from pipeline.system_packages import install_command
 
 GUEST_HOME: Final = "/home/guest"
-TRANSFERS: Final = "/media/transfers"
+_TRANSFERS: Final = "/media/transfers"
 """Outside the guest's home, where it could be replaced by a link that the recorder would follow."""
 _NOBODY: Final = 65534
 """The user inside. Root's files appear as this user's too, and ssh refuses configuration files of anyone else."""
@@ -93,13 +93,19 @@ def wrap_command(
         _resolver(barrier, cookies.parent),
         *_display(display, cookies, barrier),
         *_home(home),
-        ("--bind", str(transfers), TRANSFERS) if transfers else (),
+        ("--bind", str(transfers), _TRANSFERS, "--symlink", _TRANSFERS, "/home/transfers") if transfers else (),
         ("--ro-bind", sound, "/run/sound", "--setenv", "PULSE_SERVER", "unix:/run/sound") if sound else (),
         *(("--setenv", name, value) for name, value in variables.items()),
         ("--remount-ro", "/dev", "--remount-ro", "/", "--chdir", GUEST_HOME, "--"),
     ]
     words = (word for group in options for word in group)
     return python_command("node.virtual_desktops.sandbox.abstract_sockets", barrier, "bwrap", *words)
+
+
+def create_guest_home(path: Path) -> None:
+    """Create a home directory beside `transfers`, with a link that leads there from inside and outside the sandbox."""
+    path.mkdir(mode=0o700)
+    (path / "Transfers").symlink_to("../transfers")
 
 
 def wrap_with_owners_files(home: Path) -> list[str]:

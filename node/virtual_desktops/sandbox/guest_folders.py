@@ -11,7 +11,7 @@ from typing import Final
 
 from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import downloads
-from node.virtual_desktops.sandbox.bubblewrap import TRANSFERS, private_folders
+from node.virtual_desktops.sandbox.bubblewrap import create_guest_home, private_folders
 
 _AUTOMATIC: Final = frozenset({".cache", ".dbus", ".bash_history", ".lesshst"})
 """What programs leave in a home directory without being asked to."""
@@ -39,8 +39,7 @@ def guest_folders(data: Path, named: Path | None, say: Callable[[str], None]) ->
         root = Path(tempfile.mkdtemp(prefix="lucid-desktop-", dir=downloads()))
         folders = GuestFolders(root / "home", named.absolute() if named else root / "transfers")
         folders.transfers.mkdir(parents=True, exist_ok=True)
-        folders.home.mkdir()
-        (folders.home / "Transfers").symlink_to(TRANSFERS)
+        create_guest_home(folders.home)
     try:
         yield folders
     finally:

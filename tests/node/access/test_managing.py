@@ -120,7 +120,8 @@ def test_new_secret_is_shown_although_the_listener_does_not_respond(home, run, m
         raise UnavailableError("no response")
 
     add(home, totp=True)
-    monkeypatch.setattr("node.access.managing.changes.apply_changes", hang)
+    for module in ("calls", "managing.changes"):
+        monkeypatch.setattr(f"node.access.{module}.apply_changes", hang)
     assert run("access", "change", "laptop", "--totp", code=3)["totp_secret"] == stored(home).credential
 
 
@@ -174,7 +175,9 @@ def test_owner_at_a_terminal_is_asked_before_being_shut_out(home, monkeypatch, c
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     assert main(["--home", str(home.path), "access", "change", "laptop", "--admit", "ask"]) == code
-    assert "shuts you out" in capsys.readouterr().out
+    output = capsys.readouterr()
+    assert "shuts you out" in output.out
+    assert "shuts you out" not in output.err, "it is said once"
     assert stored(home).needs_admission == (code == 0)
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from node.access.desktops.sandbox import desktop_files
 from node.access.desktops.transfers import open_transfers, transfer_directory
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.access.managing.actions import rename_device
@@ -46,6 +47,7 @@ def test_path_is_the_one_that_the_visited_desktop_has(home):
     device = add(home, totp=True, rights=Level.FULL.rights, desktop=DeviceDesktop(DesktopChoice.EITHER)).device
     assert open_transfers(home, device, is_virtual=True) == "~/Transfers"
     assert open_transfers(home, device, is_virtual=False) == str(transfer_directory(home, device))
+    assert (desktop_files(home, device.id) / "home" / "Transfers").samefile(transfer_directory(home, device))
     device = replace(device, desktop=DeviceDesktop(DesktopChoice.EITHER, account="not-set-up", is_sandboxed=False))
     assert open_transfers(home, device, is_virtual=False) == "/var/lib/lucid-transfers/not-set-up"
     with pytest.raises(UnavailableError, match="not set up for not-set-up"):

@@ -141,7 +141,7 @@ async def test_sandbox_shows_nothing_of_the_owner(home, tmp_path, monkeypatch):
         running(home, hidden="/etc/hostname") as machine,
         machine.connected(await machine.sign_in(added)) as guest,
     ):
-        seen = await guest.runs("sh /media/transfers/look >~/part; mv ~/part ~/seen", output)
+        seen = await guest.runs("sh ~/Transfers/look >~/part; mv ~/part ~/seen", output)
     assert seen == "1 display, 1 cookie\n"
 
 
