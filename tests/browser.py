@@ -10,7 +10,7 @@ import shutil
 import tempfile
 import urllib.error
 import urllib.request
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -28,7 +28,9 @@ SIZE: Final = (1_200, 1_600)
 START_S: Final = PATIENCE_S
 BY_ID: Final = "const $ = id => document.getElementById(id);"
 """A prefix for scripts that look up elements."""
-_CONTROL: Final = "\ue009"
+CONTROL: Final = "\ue009"
+SHIFT: Final = "\ue008"
+INSERT: Final = "\ue016"
 _FRAME: Final = "document.querySelector('lucid-page')?.shadowRoot?.querySelector('iframe')"
 """Finds the frame in which the auditor's page shows everything."""
 _AIM: Final = """
@@ -174,6 +176,12 @@ class Browser:
         keys = [{"type": kind, "value": letter} for letter in text for kind in ("keyDown", "keyUp")]
         await self._act({"type": "key", "id": "keys", "actions": keys})
 
+    async def shortcut(self, *keys: str) -> None:
+        """Hold keys down in their order, and then release them."""
+        down = [{"type": "keyDown", "value": key} for key in keys]
+        up = [{"type": "keyUp", "value": key} for key in reversed(keys)]
+        await self._act({"type": "key", "id": "keys", "actions": down + up})
+
     async def click(self, x: int, y: int, times: int = 1) -> None:
         """Click the primary button at a position on the page."""
         press: list[dict[str, Any]] = [{"type": "pointerDown", "button": 0}, {"type": "pointerUp", "button": 0}]
@@ -237,11 +245,10 @@ class Browser:
 
     async def fill(self, form: str, /, **fields: str) -> None:
         """Click each named field of the form with this CSS selector and type over its text, or click a radio button."""
-        select_all = [{"type": kind, "value": key} for kind in ("keyDown", "keyUp") for key in (_CONTROL, "a")]
         for name, value in fields.items():
             await self.press(f"{form} [name={name}]:is(:not([type=radio]), [value={json.dumps(value)}])")
             if await self.run("return document.activeElement.type !== 'radio'"):
-                await self._act({"type": "key", "id": "keys", "actions": select_all})
+                await self.shortcut(CONTROL, "a")
                 await self.type(value)
 
     async def send(self, action: str, /, **fields: str) -> None:
@@ -334,6 +341,19 @@ class Firefox(Browser):
     async def preload(self, function: str) -> None:
         """Call a JavaScript function in every later page before its own scripts, as an extension can."""
         await self._tell("script.addPreloadScript", functionDeclaration=function)
+
+    async def asks_before_leaving(self, leave: Callable[[], Awaitable[object]]) -> bool:
+        """Close or reload the page with real input. Stay if the browser asks, or else wait for the new page."""
+        question, load = events = "browsingContext.userPromptOpened", "browsingContext.load"
+        await self._tell("session.subscribe", events=events)
+        await leave()
+        with within(lambda: "the browser has neither asked nor loaded a page"):
+            while (event := json.loads(await self._connection.get_message()).get("method")) not in {question, load}:
+                pass
+        if event == question:
+            await self._of_tab("browsingContext.handleUserPrompt", accept=False)
+        await self._tell("session.unsubscribe", events=events)
+        return event == question
 
     async def text_without_scripts(self) -> str:
         """Return the visible text of a page in which JavaScript is off, so that no promise is ever settled."""

@@ -20,6 +20,8 @@ from tests.windowed import REAL_FOCUS, Window, windowed
 LIVE = "document.body.dataset.stale === 'false' && lucid.newest > 0"
 STANDARD = {name: value for name, value in PREFERENCES.items() if not name.startswith("network.")} | REAL_FOCUS
 WITHOUT_WASM = STANDARD | {"javascript.options.wasm": False}
+ASKING = STANDARD | {"dom.disable_beforeunload": False}
+"""For `asks_before_leaving`. Any other navigation from a live viewer would block the driver."""
 RED, BLUE = (200, 40, 60), (30, 90, 220)
 COLOUR_TOLERANCE = 9
 """Less than the error of a conversion with BT.601 in place of BT.709."""
@@ -147,7 +149,7 @@ async def visiting(folder, settings, kind="firefox", **options):
     }
     async with (
         linked_desktop(shared=folder / "shared", **options) as stage,
-        windowed(kind, settings | driving) as window,
+        windowed(kind, driving | settings) as window,
     ):
         located = TorWindow(window.page, window.display) if kind == "firefox" else window
         guest, desk = Guest(located, stage, folder), stage.desk

@@ -24,7 +24,7 @@ from pipeline.clock import wall_ms
 from tests.node.access.machine import add, alerts, new_home, running
 from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed
-from tests.system.link_guest import LIVE, STANDARD, TorWindow
+from tests.system.link_guest import ASKING, LIVE, TorWindow
 from tests.system.links import folder, unused_home, watch
 from tests.system.programs import Program, program
 from tests.system.publication import published
@@ -154,13 +154,15 @@ async def test_browser_signs_in_and_finds_its_windows_again(folder):
     home = new_home(folder / "home")
     added = add(home, "phone", totp=True, rights=Level.FULL.rights)
     files = desktop_files(home, added.device.id)
-    settings = STANDARD | {"dom.disable_beforeunload": True}  # the browser's question would block its driver
-    async with running(home) as machine, windowed("firefox", settings) as plain:
+    async with running(home) as machine, windowed("firefox", ASKING) as plain:
         window = TorWindow(plain.page, plain.display)
 
         async def enter(text):
             await window.xdotool("type", text)
             await window.xdotool("key", "Return")
+
+        async def leave_silently():
+            await window.page.run("addEventListener('beforeunload', event => event.stopImmediatePropagation(), true)")
 
         async def sign_in(code):
             await window.until("$('sign-in')?.hidden === false && !$('sign-in-submit').disabled")
@@ -186,18 +188,22 @@ async def test_browser_signs_in_and_finds_its_windows_again(folder):
         step = wall_ms() // 30_000
         await sign_in(code_at(added.totp_secret, step))
         await types("kept=yes; echo notes >Transfers/notes.txt", files / "transfers" / "notes.txt")
+        await leave_silently()
         await window.page.reload()  # the code is used up, so only the same visit can continue
         await window.until(LIVE)
         (upload := folder / "upload.bin").write_bytes(bytes(range(256)) * 1000)
         await window.page.choose("#choose", upload)
         await window.until("$('sent').textContent.includes('uploaded as upload.bin')")
         assert (files / "transfers" / upload.name).read_bytes() == upload.read_bytes()
+        await window.until("!$('save').disabled")  # closing the tab would now lose a video
         await window.click("#disconnect")
         await machine.sealed()
         await window.until("$('here').textContent === 'Sign in again'")
-        await window.page.reload()  # as that button does; a script that runs during a navigation may never return
+        await window.until("$('card-evidence').innerText.includes('lost when you close this tab or sign in again')")
+        assert not await window.page.asks_before_leaving(partial(window.click, "#here"))
         await sign_in(code_at(added.totp_secret, max(step + 1, wall_ms() // 30_000)))
         assert await types("echo $kept >second", files / "home" / "second") == "yes\n"
+        await leave_silently()
         await window.page.show("about:blank")
         revoke_device(home, "phone")
         machine.listener.apply()

@@ -11,7 +11,7 @@ from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.testbed.devnet import devnet
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from tests.browser import Browser, browser
+from tests.browser import CONTROL, INSERT, SHIFT, Browser, browser
 from tests.pipeline.speaker import beep, sound_server
 from tests.system.homes import connected, typed
 from tests.system.programs import MEASURE_PITCH, Program, folder, program, wait_for_script
@@ -24,18 +24,23 @@ __all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 
-async def check_text_clipboard(page: Browser, sharing: Program, display: str, received: Path) -> None:
+async def check_text_clipboard(page: Browser, kind: str, sharing: Program, display: str, received: Path) -> None:
     """Check that the text clipboard works in both directions."""
     for right in ("paste", "copy"):
         await sharing.type(f"allow {right}")
         await sharing.until("Guests may use: ")
     await wait_for_script(page, "return lucid.allowed.length === 4")
-    await page.run(
-        # the browser's own clipboard is empty
-        'const event = new Event("paste"); event.clipboardData = {getData: () => "von hier"};'
-        'const field = document.getElementById("text");'
-        'field.dispatchEvent(new KeyboardEvent("keydown", {key: "Insert", shiftKey: true})); field.dispatchEvent(event)'
-    )
+    for control in ("#clipboard-open", "#clipboard-out"):
+        await page.press(control)
+    await page.type("von hier")
+    if kind == "webkit":  # its driver's Shift+Insert causes no `paste` event, and so pastes the desktop's clipboard
+        await page.press("#clipboard-send")
+    else:
+        for key in "ac":
+            await page.shortcut(CONTROL, key)
+    await page.press("#panel-close")
+    await wait_for_script(page, "return document.activeElement.id === 'text'")
+    await page.shortcut(SHIFT, INSERT)
     await awaited("the pasted text", lambda: received.read_text().endswith("hier"))
     program = await trio.to_thread.run_sync(X11Clipboard, display)
     async with trio.open_nursery() as nursery:
@@ -200,7 +205,7 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(kind: 
                     while not received.read_text().endswith("\n"):
                         await trio.sleep(0.05)
                 assert received.read_text() == "grüß €\n"
-                await check_text_clipboard(page, sharing, display, received)
+                await check_text_clipboard(page, kind, sharing, display, received)
                 assert received.read_text() == "grüß €\nvon hier"
                 await check_audio(page, sharing, address)
                 await check_file_transfer(page, sharing, folder / "kept")

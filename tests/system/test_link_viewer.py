@@ -25,7 +25,6 @@ from tests.viewer.build import VIEWER
 from tests.windowed import windowed
 
 pytestmark = pytest.mark.system
-WARNS_BEFORE_CLOSING = "return !dispatchEvent(new Event('beforeunload', {cancelable: true}))"
 NOSCRIPT_MEDIA = """() => {
   if (sessionStorage.allowsMedia) return
   MediaSource.prototype.addSourceBuffer = () => {
@@ -148,7 +147,6 @@ async def test_guest_works_with_webassembly_survives_a_reload_and_saves_the_visi
         await check_sound(guest)
         await check_device_offer(guest)
 
-        assert await window.page.run(WARNS_BEFORE_CLOSING)
         await window.page.reload()
         await window.until(LIVE)
         await window.until("$('chat-log').children.length === 2")
@@ -164,9 +162,7 @@ async def test_guest_works_with_webassembly_survives_a_reload_and_saves_the_visi
         await awaited("a receipt", lambda: desk.guests[0].signed)
         await window.click("#disconnect")
         await awaited("the end of the visit", lambda: not desk.guests)
-        assert await window.page.run(WARNS_BEFORE_CLOSING), "the file is not saved yet"
         verdict = await guest.saved_visit()
-        assert not await window.page.run(WARNS_BEFORE_CLOSING)
         assert (verdict.shown > 0, verdict.received, verdict.statement.by_link) == (True, 0, True)
         assert [line.text for line in verdict.chat] == ["<b>Hello</b>", "Good day"]
 

@@ -1,14 +1,15 @@
-"""What a guest meets in a day in the viewer: messages, full screen, the mouse's side buttons, Alt and folders."""
+"""What a guest meets in a day in the viewer: messages, full screen, the mouse's side buttons, Alt, folders, leaving."""
 
 import json
 import re
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from node.sharing.protocol import SharingMessageKind
 from tests.node.sharing.linked import LinkedHarness
-from tests.system.link_guest import LIVE, STANDARD, visiting
+from tests.system.link_guest import ASKING, LIVE, visiting
 from tests.system.waiting import awaited
 from tests.windowed import set_key_repeat
 
@@ -18,8 +19,6 @@ FIREFOX_WITH_LOCK = 153
 ESCAPE = 0xFF1B
 RESCUE = "This rescue visit lasts at most 15 minutes, because the disk is full. Free some space."
 IDLE = "This visit ends in 1 minute unless you do something. The application is then closed, and unsaved work is lost."
-DISMISS = "document.getElementById('note').click()"
-"""A real click could miss the note, which also disappears by itself."""
 DROP = """
 const entry = ([name, content]) => {
   if (typeof content === "string") return {name, file: take => take(new File([content], name))}
@@ -36,6 +35,19 @@ async def box(window, selector):
     return await window.until(f"document.querySelector('{selector}').getBoundingClientRect().toJSON()")
 
 
+async def dismiss_note(window):
+    """Click the note, unless it has already disappeared by itself."""
+
+    async def is_gone():
+        x, y = await window.locate("#messages")
+        await window.xdotool("mousemove", x, y, "sleep", 0.1)
+        if await window.page.run("return document.getElementById('note').matches(':hover')"):
+            await window.xdotool("click", 1)
+        return await window.page.run("return document.getElementById('note').hidden")
+
+    await awaited("dismissed note", is_gone)
+
+
 async def check_messages(guest, monkeypatch):
     window, desk = guest.window, guest.stage.desk
     picture, room = await box(window, "canvas"), await box(window, "#workspace")
@@ -44,8 +56,11 @@ async def check_messages(guest, monkeypatch):
         assert await box(window, "canvas") == picture
         assert (await box(window, "#messages"))["top"] >= room["bottom"]
 
+    await dismiss_note(window)  # the warning about the application
+    assert await window.until("document.title") == "Live · Lucid desktop"
     desk.say("Hello")
     await window.until("$('note').innerText === 'Chat from the owner: Hello'")
+    assert await window.until("document.title") == "(1) Live · Lucid desktop"
     for notice in (RESCUE, "A lesser notice."):
         desk.say(notice, is_notice=True)
     await window.until("$('chat-log').textContent.endsWith('Automatic noticeA lesser notice.')")
@@ -61,7 +76,7 @@ async def check_messages(guest, monkeypatch):
         stall.setattr(desk, "show", lambda _frame: None)
         await window.until("$('banner').innerText.includes('stalled')")
         await check_picture_is_untouched()
-        await window.page.run(DISMISS)
+        await dismiss_note(window)
         await check_picture_is_untouched()
     guest.stage.devices.keys += 1  # the video continues with a keyframe
     await window.until(LIVE)
@@ -96,7 +111,7 @@ async def check_alt(guest, kind):
         await awaited("Alt+X", lambda: ["k", "x", "a"] in done)
         return
     await window.until("$('note').innerText.includes('hides Alt')")
-    await window.page.run(DISMISS)
+    await dismiss_note(window)
     await window.xdotool("key", "alt+x")
     await guest.types("b")
     assert await window.page.run("return document.getElementById('note').hidden"), "it is said once"
@@ -141,14 +156,31 @@ async def check_folders(guest):
     await window.until(f"$('downloads').innerText.endsWith({json.dumps('downloaded' + changes)})")
 
 
+async def check_leaving(guest):
+    window = guest.window
+    close_tab = partial(window.xdotool, "key", "ctrl+w")
+    assert await window.page.asks_before_leaving(close_tab)
+    await window.until("$('note-text').textContent.startsWith('Save before you close this tab')")
+    await window.until("!$('save').disabled")
+    for control in ("#disconnect", "#leave"):
+        await window.click(control)
+    await awaited("the end of the visit", lambda: not guest.stage.desk.guests)
+    await window.until("document.title.endsWith('Ended · Lucid desktop') && !lucid.isAdmitted")
+    assert await window.page.asks_before_leaving(close_tab), "the video is not saved yet"
+    await guest.download("#card-save", "lucid-visit-*.mp4")
+    assert not await window.page.asks_before_leaving(partial(window.xdotool, "key", "F5"))
+
+
 @pytest.mark.parametrize("kind", ["firefox", pytest.param("chromium", marks=pytest.mark.long)])
 async def test_guest_is_not_surprised(kind, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)  # for Chromium's downloads
     entrance = LinkedHarness.entrance
     monkeypatch.setattr(
-        LinkedHarness, "entrance", lambda one: replace(entrance(one), transfers_on_desktop="~/Transfers")
+        LinkedHarness,
+        "entrance",
+        lambda one: replace(entrance(one), transfers_on_desktop="~/Transfers", has_application=True),
     )
-    async with visiting(tmp_path, STANDARD, kind) as guest:
+    async with visiting(tmp_path, ASKING, kind) as guest:
         monkeypatch.setattr(guest.stage.files, "_offers_folders", True)
         await guest.window.page.show("data:text/html,<body>an earlier page")
         await guest.window.click("html")  # the Back button skips a page that was never used
@@ -159,3 +191,5 @@ async def test_guest_is_not_surprised(kind, tmp_path, monkeypatch):
         await check_alt(guest, kind)
         await check_full_screen(guest)
         await check_folders(guest)
+        if kind == "firefox":  # ChromeDriver answers the browser's question by itself
+            await check_leaving(guest)

@@ -69,6 +69,13 @@ def test_paste_right_after_a_selection_waits_for_its_report(play):
     assert play([(FIREFOX | {"rests": [1500, 0, 0, 0]}, [["select", "look", "select", "paste"]])]) == [[]]
 
 
+@pytest.mark.parametrize("options", BROWSERS[:2])
+def test_guest_who_leaves_before_a_copy_is_reported_is_not_asked(play, options):
+    hurried = options | {"rests": [1500, 1500, 0, 0, 1500, 0]}
+    visits = [(hurried, [["copy", "paste"], [first, "cut", "copy", "paste"]]) for first in ("click", "stall")]
+    assert play(visits) == [[], []]
+
+
 def test_guest_who_receives_copies_can_leave_at_any_time(play):
     rounds = [["select", "copy", "paste"], ["look", "select", "look", "paste"], ["copyAgain", "paste"]]
     assert play([(FIREFOX | {"mayCopy": 1}, rounds)]) == [[]]

@@ -126,14 +126,13 @@ async def test_guest_is_warned_before_the_only_application_closes() -> None:
     async with open_viewer("chromium", features=["application"]) as (desk, page):
         last_note = "return document.getElementById('note-text').textContent"  # it is shown only for a while
         assert "Save before you leave" in await page.run(last_note)
-        await page.run("dispatchEvent(new Event('beforeunload', {cancelable: true}))")
-        assert "Save before you close this tab" in await page.run(last_note)
         await page.press("#disconnect")
         await page.says("Have you saved your work?")
         await page.press("#stay")
         desk.is_reachable = False
         desk.page.shutdown(socket.SHUT_RDWR)
         await page.says("The connection is lost. The application is closed after two minutes")
+        assert await page.run("return document.title") == "Reconnecting · Lucid desktop"
         await page.press("#disconnect")
         await page.press("#leave")
         await page.says("You have disconnected")

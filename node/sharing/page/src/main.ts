@@ -32,6 +32,7 @@ import { setUpSession } from "./panels/session.ts"
 import { setUpSpecialKeys } from "./panels/special-keys.ts"
 import { loadHash } from "./proofs.ts"
 import { setUpSound } from "./sound/speaker.ts"
+import { setUpTitle } from "./title.ts"
 import { decoderName, findDecoder, setUpPlayback } from "./video/playback.ts"
 import { setUpResize } from "./video/resize.ts"
 import { setUpStaleness } from "./video/staleness.ts"
@@ -45,7 +46,7 @@ import { setUpRights } from "./visit/rights.ts"
 
 /** The parts of the page. Listeners of the same event run in this order. */
 const PARTS = [
-  ...[setUpNotices, setUpConsent, setUpRights, setUpEvidence, setUpLeaving, setUpDiagnostics],
+  ...[setUpNotices, setUpTitle, setUpConsent, setUpRights, setUpEvidence, setUpLeaving, setUpDiagnostics],
   ...[setUpStaleness, setUpView, setUpPlayback, setUpResize, setUpSound],
   ...[setUpActions, setUpModifiers, setUpFocus, setUpKeyboard, setUpMouse, setUpPointer, setUpPointing],
   ...[setUpClipboardSource, setUpPaste, setUpCopy, setUpResuming, setUpUploads, setUpChoosing, setUpDownloads],

@@ -67,6 +67,8 @@ export function preferDesktop(isPreferred: boolean): void {
 export function noteDesktopCopy(): boolean {
   preferDesktop(true)
   desktopCopy.earliest = absencesAtInput
+  // A guest who copies and switches windows at once has left before the report arrives.
+  if (sequence.isCopyFromBefore(leftAt)) desktopCopy.latest = Math.max(absencesAtInput, absences - 1)
   return !newerLocalCopies && absencesAtInput === absences
 }
 

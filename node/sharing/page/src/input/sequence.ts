@@ -10,6 +10,8 @@ const PART_CHARACTERS = 32_000
 const RESERVED_MS = 120_000
 /** The time that a program gets to react to input, for example by copying. */
 const REACTION_MS = 300
+/** A later copy is no longer taken for a reaction: COPY_S in node/sharing/clipboards/paste_check.py. */
+const COPY_MS = 3000
 const DOUBLE_CLICK_MS = 300
 const DOUBLE_CLICK_PX = 5
 /** A delay that would split a double click, and how long another is expected after one. */
@@ -93,6 +95,7 @@ export class InputSequence {
   private frame = { number: 0, at: -Infinity }
   private readonly pressed = new Set<number>()
   private addedAt = 0
+  private actedAt = -Infinity
   private appliedAt = -Infinity
   private jitterAt = -Infinity
   private leftPressAt = -Infinity
@@ -112,6 +115,12 @@ export class InputSequence {
     return oldest ? this.environment.now() - oldest.at : 0
   }
 
+  /** Return whether a copy that is reported now results from input, all of which was made before a time. */
+  isCopyFromBefore(time: number): boolean {
+    const isReacting = this.sent.some((entry) => !entry.isHover) || this.environment.now() - this.appliedAt < COPY_MS
+    return isReacting && this.actedAt <= time
+  }
+
   /** Note the frame that the guest sees, and by how much it came later than frames usually do. */
   noteFrame(number: number, lateMs = 0): void {
     this.frame = { number, at: this.environment.now() }
@@ -121,6 +130,7 @@ export class InputSequence {
   /** Append what the guest did at the time `at`. */
   add(actions: InputAction[], at = this.environment.now()): void {
     const isHover = !this.pressed.size && actions.every(([type]) => type === "m")
+    if (!isHover) this.actedAt = at
     for (const action of actions) {
       if (action[0] === "b" && action[2]) this.pressed.add(action[1])
       else if (action[0] === "b") this.pressed.delete(action[1])

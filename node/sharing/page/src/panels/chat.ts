@@ -1,6 +1,7 @@
 // The Chat panel. A line appears only when the desktop has recorded it and sent it back.
 import { byId, create, element, onClick, onSubmit, setText, setVisible } from "../dom.ts"
 import { dismissNote, isNoteShown, notify } from "../notices.ts"
+import { showTitle } from "../title.ts"
 import { onJson, send } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { on, visit } from "../visit/state.ts"
@@ -39,7 +40,7 @@ function setUnread(count: number): void {
   unread = count
   setText("unread", String(count))
   setVisible("unread", count > 0)
-  document.title = `${count ? `(${count}) ` : ""}Lucid desktop`
+  showTitle(count)
 }
 
 function scrollToEnd(): void {

@@ -102,6 +102,7 @@ export function endVisit(reason: string, { title = "The visit has ended", button
   setStatus(reason)
   showCard(title, reason)
   const label = route.signOut ? "Sign in again" : button
+  setVisible("card-sign-in", Boolean(route.signOut))
   setText("here", label)
   setVisible("here", Boolean(label))
 }

@@ -90,8 +90,13 @@ export function setUpLeaving(): void {
   setUpWarnings()
   const ask = createQuestion()
   onClick("disconnect", () => (risksWork() ? ask() : disconnect()))
-  onClick("here", () => (currentRoute().signOut ? location.reload() : connect()))
-  addEventListener("beforeunload", (event) => {
+  const askBeforeLeaving = (event: Event): void => {
     if ((wasWelcomed && !visit.isOver) || (visitFile.hasUnsaved && visitFile.hasVideo)) event.preventDefault()
+  }
+  addEventListener("beforeunload", askBeforeLeaving)
+  onClick("here", () => {
+    if (!currentRoute().signOut) return connect()
+    removeEventListener("beforeunload", askBeforeLeaving) // the card says above this button that the video is lost
+    location.reload()
   })
 }
