@@ -19,10 +19,7 @@ from tests.system.homes import connected, typed
 from tests.system.manual import ROOT, commands, matches
 from tests.system.waiting import awaited, within
 
-pytestmark = [
-    pytest.mark.system,
-    pytest.mark.skipif(sys.version_info >= (3, 14), reason="py-libp2p cannot be installed on Python 3.14"),
-]
+pytestmark = pytest.mark.system
 
 PAGE = (ROOT / "docs/reference/libp2p.md").read_text()
 (PROGRAM,) = re.findall(r"```python\n(.*?)```", PAGE, re.S)
@@ -38,6 +35,7 @@ async def output_of(command):
     return done.stdout.decode()
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="py-libp2p cannot be installed on Python 3.14")
 async def test_example_finds_a_peer_and_decodes_the_blocks_that_the_node_stored():
     assert not re.search(r"^(from|import) (consensus|node|pipeline|netsim)\b", PROGRAM, re.M)
     with tempfile.TemporaryDirectory(prefix="dp-") as folder:  # socket paths are limited to 107 bytes
