@@ -4,12 +4,14 @@ Without any argument it runs the cheap test files (tests/costs.py) and a system 
 (tests/features.py). `extended` runs the rest of `all`, which is every test outside the long tier.
 
 Without pytest arguments, workers share the files (tests/workers.py, tests/scheduling.py), and a second pytest measures
-the coverage. With arguments, the tests run in a single process, so that --pdb and -s work. The long tier always runs
-one test at a time, and resumes an earlier run (tests/long_results.py).
+the coverage. With arguments, the tests run in a single process, so that --pdb and -s work. The long tier resumes an
+earlier run (tests/long_results.py).
 
-The run fails if a test fails or none runs. The last line gives the totals: `N passed, N failed, N skipped`.
+The run fails if a test fails or none runs. The last line gives the totals: `N passed, N failed, N skipped`, or for the
+long tier how many of its tests have passed on this source.
 """
 
+import argparse
 import os
 import shutil
 import subprocess
@@ -22,7 +24,8 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from tests.costs import LAST_COMPLETE_RUN, LAST_RUN, ROOT, costliest_first, read_costs, write_costs
+from tests.costs import LAST_COMPLETE_RUN, LAST_RUN, LONG_RUNS, ROOT, costliest_first, read_costs, write_costs
+from tests.seeds import FACTOR_VARIABLE
 from tests.selection import ALL, COVERED, COVERED_EXAMPLES, DEFAULT, LONG, TIERS, TIMES, Tier
 
 LONG_TIMEOUT_S: Final = 1800
@@ -104,20 +107,30 @@ def environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name not in {"LUCID_HOME", "PYTHONDONTWRITEBYTECODE"}}
 
 
+def gate_options(directory: Path) -> list[str]:
+    """Return the pytest options with which tests pass the admission gate in a directory."""
+    return ["-p", "tests.processes", "-p", "tests.scheduling", f"--gate={directory}"]
+
+
+def worker_options(directory: Path) -> list[str]:
+    """Return the pytest options that share the test files among workers."""
+    workers = WORKERS_PER_CORE * min(len(os.sched_getaffinity(0)), CORES_MAX)
+    return [*gate_options(directory), "-p", "tests.workers", f"--workers={workers}"]
+
+
 def plan(tier: Tier, directory: Path) -> tuple[Job, Job | None]:
     """Return the job that runs a tier in workers, and the job that measures the coverage if the tier has one.
 
     The first leaves the traced tests to the second, except for those that run on fewer examples under coverage.
     """
-    workers = WORKERS_PER_CORE * min(len(os.sched_getaffinity(0)), CORES_MAX)
-    gate = ["-p", "tests.processes", "-p", "tests.scheduling", f"--gate={directory}"]
     marks = f"{tier.marks} and (not traced or hypothesis or scaled)" if tier.has_coverage else tier.marks
-    tests = Job(directory / "tests.xml", marks, [*gate, "-p", "tests.workers", f"--workers={workers}"])
+    tests = Job(directory / "tests.xml", marks, worker_options(directory))
     if not tier.has_coverage:
         return tests, None
     command = [*COVERAGE, "run", f"--data-file={directory / 'branches'}", "-m", "pytest"]
     examples = {"LUCID_EXAMPLES": COVERED_EXAMPLES}
-    return tests, Job(directory / "coverage.xml", "traced and not long", [*gate, *COVERED], command, examples)
+    options = [*gate_options(directory), *COVERED]
+    return tests, Job(directory / "coverage.xml", "traced and not long", options, command, examples)
 
 
 def run_in_workers(tier: Tier, directory: Path) -> Outcome:
@@ -160,13 +173,28 @@ def check_coverage(data: Path) -> Outcome:
     return Outcome(failed=1)
 
 
+def plan_long(arguments: Sequence[str], directory: Path) -> Job:
+    """Return the job of the long tier. It has workers unless some arguments are meant for pytest."""
+    parser = argparse.ArgumentParser(prog="./lucid test long", add_help=False, allow_abbrev=False)
+    parser.add_argument("--seed-factor", type=int, default=1)
+    own, rest = parser.parse_known_args(arguments)
+    if own.seed_factor < 1:
+        parser.error("--seed-factor must be at least 1")
+    workers = worker_options(directory) if {*rest} <= {"--again", "--any-commit"} else []
+    options = ["-p", "tests.long_results", "-rfEs", f"--timeout={LONG_TIMEOUT_S}", *workers, *rest]
+    return Job(directory / "long.xml", LONG.marks, options, environment={FACTOR_VARIABLE: str(own.seed_factor)})
+
+
 def run_long(arguments: Sequence[str], directory: Path) -> int:
     """Run the long tests that have yet to pass. Return 0 if all have passed afterwards, and otherwise 1."""
-    options = ["-p", "tests.long_results", f"--timeout={LONG_TIMEOUT_S}", *arguments]
-    job = Job(directory / "long.xml", LONG.marks, options)
-    code = job.start().wait()
-    summarise(counts(job.report), "not every long test has passed" if code else "")
-    return 1 if code else 0
+    process = plan_long(arguments, directory).start()
+    try:
+        return 1 if process.wait() else 0
+    finally:
+        process.wait()  # Ctrl-C has reached pytest too, which cleans up and prints the count
+        if (directory / TIMES).exists():
+            earlier = read_costs(LONG_RUNS) if LONG_RUNS.exists() else {}
+            write_costs(LONG_RUNS, costliest_first(earlier | read_costs(directory / TIMES)))
 
 
 def summarise(outcome: Outcome, problem: str) -> None:

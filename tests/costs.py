@@ -1,7 +1,8 @@
 """The measured cost of each test file, which decides when the file starts and whether `./lucid test` runs it.
 
 `python -m tests.costs` stores the times of the last complete run, and `./lucid bench tests` does so by itself. A file
-without a stored cost counts as cheap, so a new test runs by default.
+without a stored cost counts as cheap, so a new test runs by default. `python -m tests.costs long` stores the times of
+the long tests, which have a table of their own.
 """
 
 import sys
@@ -16,6 +17,9 @@ STORED: Final = ROOT / "tests" / "costs.tsv"
 LAST_RUN: Final = ROOT / ".run" / "test-times.tsv"
 """The times of each test in the last run."""
 LAST_COMPLETE_RUN: Final = ROOT / ".run" / "test-times-all.tsv"
+STORED_LONG: Final = ROOT / "tests" / "costs-long.tsv"
+LONG_RUNS: Final = ROOT / ".run" / "test-times-long.tsv"
+"""The latest time of each long test, from all runs."""
 CHEAP_SHARE: Final = 0.07
 """The default run has the cheapest files, up to this share of the total. A share means the same on every machine."""
 
@@ -61,8 +65,8 @@ def beyond_share(costs: Mapping[str, Cost], share: float) -> frozenset[str]:
 
 
 @cache
-def stored_costs() -> dict[str, Cost]:
-    return read_costs(STORED)
+def stored_costs(table: Path = STORED) -> dict[str, Cost]:
+    return read_costs(table)
 
 
 @cache
@@ -80,5 +84,14 @@ def store_last_run() -> None:
     print(f"stored the cost of each test file in {STORED.relative_to(ROOT)}")
 
 
+def store_long_runs() -> None:
+    """Replace the stored cost of each file whose long tests have been measured."""
+    if not LONG_RUNS.exists():
+        sys.exit("no long test has been measured: run ./lucid test long first")
+    costs = read_costs(STORED_LONG) | by_file(read_costs(LONG_RUNS))
+    write_costs(STORED_LONG, sorted(entry for entry in costs.items() if (ROOT / entry[0]).exists()))
+    print(f"stored the cost of the long tests in {STORED_LONG.relative_to(ROOT)}")
+
+
 if __name__ == "__main__":
-    store_last_run()
+    (store_long_runs if sys.argv[1:] == ["long"] else store_last_run)()

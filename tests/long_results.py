@@ -1,6 +1,7 @@
 """A pytest plugin that records the result of each long test, so that an interrupted run can be resumed.
 
 A result is written as soon as its test has ended. A test that has started and has no result counts as interrupted.
+The process that runs a test appends its result, so the workers of a run (tests/workers.py) share the file.
 """
 
 import hashlib
@@ -14,6 +15,7 @@ import pytest
 
 RESULTS = Path(".run", "long-tests.jsonl")
 PASSED = "passed"
+NOT_RUN = "not run"
 NO_COMMIT = "a source without git"
 
 
@@ -37,41 +39,53 @@ def source_version(root):
 class LongResults:
     """The latest outcome of each test, and the version of the source on which it ran."""
 
-    def __init__(self, root):
-        self._path = root / RESULTS
-        self._version = source_version(root)
+    def __init__(self, config):
+        self._options = config.option
+        self._path = config.rootpath / RESULTS
+        self._version = source_version(config.rootpath)
         self._selected = []
+        self._running = None
         self._outcome = PASSED
-        self._latest = {}
         self._path.parent.mkdir(mode=0o700, exist_ok=True)
         self._path.touch()
+
+    def _latest(self):
+        latest = {}
         for line in self._path.read_text(errors="replace").splitlines():
             with suppress(ValueError):  # a line that a crash has cut short
                 test, outcome, version = json.loads(line)
-                self._latest[test] = outcome, version
+                latest[test] = outcome, version
+        return latest
 
     def _record(self, test, outcome):
-        self._latest[test] = outcome, self._version
         with self._path.open("a") as file:
             file.write("\n" + json.dumps([test, outcome, self._version]))
 
-    def _has_passed(self, test, options):
-        outcome, version = self._latest.get(test, (None, None))
-        is_current = version == self._version != NO_COMMIT
-        return outcome == PASSED and not options.again and (is_current or options.any_commit)
+    def _outcomes(self):
+        """Return the outcome of each selected test, as far as it counts for this source."""
+        counted = {
+            test: outcome
+            for test, (outcome, version) in self._latest().items()
+            if version == self._version or self._options.any_commit
+        }
+        return {test: counted.get(test, NOT_RUN) for test in self._selected}
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, config, items):
         self._selected = [item.nodeid for item in items]
-        omitted = [item for item in items if config.option.summary or self._has_passed(item.nodeid, config.option)]
+        resumes = not self._options.again and (self._version != NO_COMMIT or self._options.any_commit)
+        passed = {test for test, outcome in self._outcomes().items() if resumes and outcome == PASSED}
+        omitted = [item for item in items if self._options.summary or item.nodeid in passed]
         config.hook.pytest_deselected(items=omitted)
         items[:] = [item for item in items if item not in omitted]
 
     def pytest_runtest_logstart(self, nodeid):
-        self._outcome = PASSED
+        self._running, self._outcome = nodeid, PASSED
         self._record(nodeid, "interrupted")
 
     def pytest_runtest_logreport(self, report):
+        if report.nodeid != self._running:  # a worker's report, which the worker has recorded
+            return
         if not report.passed:
             self._outcome = report.outcome
         if report.when == "teardown":
@@ -79,23 +93,30 @@ class LongResults:
 
     def pytest_sessionfinish(self, session, exitstatus):
         """Succeed only if every selected test has passed. One that was skipped has checked nothing."""
-        options = session.config.option
         is_normal = exitstatus in {pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}
-        if is_normal and self._selected and not options.collectonly:
-            results = {self._latest.get(test, (None, None)) for test in self._selected}
-            is_complete = all(
-                outcome == PASSED and (version == self._version or options.any_commit) for outcome, version in results
-            )
+        if is_normal and self._selected and not self._options.collectonly:
+            is_complete = {*self._outcomes().values()} == {PASSED}
             session.exitstatus = pytest.ExitCode.OK if is_complete else pytest.ExitCode.TESTS_FAILED
 
     def pytest_terminal_summary(self, terminalreporter):
-        by_file = defaultdict(Counter)
+        latest, by_file = self._latest(), defaultdict(Counter)
         for test in self._selected:
-            by_file[test.partition("::")[0]][" on ".join(self._latest.get(test, ["not run"]))] += 1
+            by_file[test.partition("::")[0]][" on ".join(latest.get(test, [NOT_RUN]))] += 1
         by_file["In all"] = sum(by_file.values(), Counter())
         terminalreporter.section(f"long tests; this is {self._version}")
         for name, results in by_file.items():
             terminalreporter.line(f"{name}: {', '.join(f'{count} {result}' for result, count in results.items())}")
+
+    def pytest_unconfigure(self):
+        """End the output with the tests that need attention and the count, which include the earlier runs."""
+        outcomes = self._outcomes()
+        for test, outcome in outcomes.items():
+            if outcome not in {PASSED, NOT_RUN}:
+                print(f"!! {outcome}: {test}")
+        counts = Counter(outcomes.values())
+        source = "any commit" if self._options.any_commit else self._version
+        passed = f"{counts.pop(PASSED, 0)} of {len(outcomes)} long tests have passed on {source}"
+        print(passed, *(f"{count} {outcome}" for outcome, count in sorted(counts.items())), sep=", ")
 
 
 def pytest_addoption(parser):
@@ -106,4 +127,4 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    config.pluginmanager.register(LongResults(config.rootpath))
+    config.pluginmanager.register(LongResults(config))

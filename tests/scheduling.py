@@ -7,12 +7,14 @@ admission gate. A worker may start a test file if
 
 CPU-bound files thus run one per core, and waiting files overlap as long as CPU time is left. A file that mostly
 waits, according to its stored cost, counts as half a file. A file with `wall_clock` tests counts as all cores: it
-shares the machine only while there is idle time, and runs alone on a busy machine.
+shares the machine only while there is idle time, and runs alone on a busy machine. The long tests that measure delays
+never share it.
 
 The gate is a directory of lock files, so a worker that crashes releases its place.
 """
 
 import fcntl
+import math
 import os
 import time
 from collections.abc import Callable, Generator, Iterator
@@ -22,9 +24,9 @@ from typing import Any, Final
 
 import pytest
 
-from tests.costs import Cost, stored_costs
+from tests.costs import STORED, STORED_LONG, Cost, stored_costs
 from tests.processes import PROCESSES
-from tests.selection import TIMES
+from tests.selection import MEASURING, TIMES
 
 IDLE_CORES_MIN: Final = 0.5
 IDLE_WINDOW_S: Final = 1.0
@@ -33,11 +35,19 @@ TURN_S: Final = 15
 """How long a worker may keep its place across files, so that short files do not each wait for an idle window."""
 WAITING_SHARE: Final = 0.4
 """A file mostly waits if its CPU time is below this share of its duration."""
+ALONE: Final = math.inf
+"""The weight of a file that waits for an empty machine, and keeps it to itself."""
 
 
 def stored_cost(item: pytest.Item) -> Cost:
     """Return the stored cost of a test's file."""
-    return stored_costs().get(item.nodeid.partition("::")[0], Cost())
+    table = STORED_LONG if item.get_closest_marker("long") else STORED
+    return stored_costs(table).get(item.nodeid.partition("::")[0], Cost())
+
+
+def runs_alone(item: pytest.Item) -> bool:
+    """Return whether a test needs the whole machine."""
+    return item.nodeid.startswith(MEASURING) and item.get_closest_marker("long") is not None
 
 
 def idle_seconds() -> float:
@@ -83,12 +93,12 @@ class Gate:
 
     def _wait_for_capacity(self, weight: float) -> None:
         start, idle_at_start = time.monotonic(), self._idle()
-        while self.load() + weight > self.cores:
+        while (load := self.load()) and load + weight > self.cores:
             time.sleep(POLL_S)
             now = time.monotonic()
             if now - start >= IDLE_WINDOW_S:
                 idle = self._idle()
-                if (idle - idle_at_start) / (now - start) >= IDLE_CORES_MIN:
+                if (idle - idle_at_start) / (now - start) >= IDLE_CORES_MIN and load + weight < ALONE:
                     return
                 start, idle_at_start = now, idle
 
@@ -136,6 +146,8 @@ class GatedWorker:
             times.write(f"{seconds:.3f}\t{cpu_seconds:.3f}\t{item.nodeid}\n")
 
     def _weight_of(self, item: pytest.Item) -> float:
+        if runs_alone(item):
+            return ALONE
         if item.path in self._wall_clock_files:
             return self._gate.cores
         cost = stored_cost(item)
@@ -159,5 +171,5 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Start the slowest files first, so that the run does not end with a long wait."""
-    items.sort(key=lambda item: -stored_cost(item).seconds)
+    """Start the slowest files first, so that the run does not end with a long wait. Those that run alone are last."""
+    items.sort(key=lambda item: (runs_alone(item), -stored_cost(item).seconds))

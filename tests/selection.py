@@ -63,6 +63,16 @@ MARKERS: Final = (
 TIMES: Final = "times"
 """The file in a run's directory that lists each finished test: seconds, CPU seconds, ID."""
 
+MEASURING: Final = (
+    "tests/node/sessions/test_holder_audits.py",
+    "tests/system/test_crash.py",
+    "tests/system/test_day.py",
+    "tests/system/test_devnet_trial.py",
+    "tests/system/test_stalled_work.py",
+    "tests/system/test_workday.py",
+)
+"""The files whose long tests measure delays or keep to a timetable. Each runs alone, after all the others."""
+
 COVERED: Final = ("tests/consensus", "tests/vectors")
 """The tests that must reach every branch of `consensus`."""
 COVERED_EXAMPLES: Final = "3"

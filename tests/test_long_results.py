@@ -59,3 +59,30 @@ def test_run_resumes_until_everything_has_passed_on_this_source(tmp_path):
     assert run() == (0, "ab", f"3 passed on {second}")
     assert run() == (0, "", f"3 passed on {second}")
     assert run("--again") == (0, "abc", f"3 passed on {second}")
+
+
+def test_workers_record_their_results_and_the_last_line_counts_all_runs(tmp_path):
+    def run(**fates):
+        (tmp_path / ".run" / "ran").write_text("")
+        plugins = ["-p", "tests.long_results", "-p", "tests.processes", "-p", "tests.workers", "--workers=2"]
+        variables = os.environ | fates | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+        command = [sys.executable, "-B", "-m", "pytest", *plugins]
+        done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+        ending = done.stdout.rpartition("==\n")[2].splitlines()
+        return done.returncode, "".join(sorted((tmp_path / ".run" / "ran").read_text())), ending
+
+    (tmp_path / ".run").mkdir()
+    (tmp_path / ".gitignore").write_text(".run\n")
+    (tmp_path / "test_one.py").write_text(TESTS)
+    (tmp_path / "test_two.py").write_text(TESTS.replace("abc", "def"))
+    version = commit(tmp_path)
+    assert run(b="crash", d="teardown") == (
+        1,
+        "abdef",
+        [
+            "!! interrupted: test_one.py::test_it[b]",
+            "!! failed: test_two.py::test_it[d]",
+            f"3 of 6 long tests have passed on {version}, 1 failed, 1 interrupted, 1 not run",
+        ],
+    )
+    assert run() == (0, "bcd", [f"6 of 6 long tests have passed on {version}"])

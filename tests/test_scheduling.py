@@ -17,7 +17,7 @@ from tests import scheduling
 from tests.__main__ import Outcome, counts
 from tests.costs import ROOT, read_costs
 from tests.reservations import free_display, free_port, reserve
-from tests.scheduling import Gate
+from tests.scheduling import ALONE, Gate
 from tests.selection import TIMES, UNTRACED
 from tests.system.waiting import wait_blocking
 
@@ -27,14 +27,14 @@ WORKER = """
 import sys
 from pathlib import Path
 from tests.scheduling import Gate
-with Gate(Path(sys.argv[1]), 2).admit(int(sys.argv[2])):
+with Gate(Path(sys.argv[1]), 2).admit(float(sys.argv[2])):
     print(flush=True)
     input()
 """
 
 
 @contextmanager
-def admitted_worker(directory: Path, weight: int) -> Iterator["subprocess.Popen[bytes]"]:
+def admitted_worker(directory: Path, weight: float) -> Iterator["subprocess.Popen[bytes]"]:
     command = [sys.executable, "-c", WORKER, str(directory), str(weight)]
     with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
         try:
@@ -70,6 +70,23 @@ def test_idle_time_admits_more_workers_than_cores(tmp_path, monkeypatch):
         assert gate.load() == 2
         with gate.admit(1):
             pass
+
+
+@pytest.mark.parametrize(("theirs", "ours"), [(0.5, ALONE), (ALONE, 0.5)])
+def test_a_file_that_runs_alone_does_not_share_even_an_idle_machine(tmp_path, monkeypatch, theirs, ours):
+    monkeypatch.setattr(scheduling, "IDLE_WINDOW_S", 0)
+    with admitted_worker(tmp_path, theirs) as worker:
+        readings = []
+
+        def always_idle() -> float:
+            readings.append(1e6 * len(readings))
+            if len(readings) == 4:
+                worker.kill()
+                worker.wait()
+            return readings[-1]
+
+        with Gate(tmp_path, 2, always_idle).admit(ours):
+            assert worker.poll() is not None
 
 
 def test_a_weight_stays_readable_while_its_worker_queues_again(tmp_path, monkeypatch):

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.__main__ import Outcome, counts, plan, total
+from tests.__main__ import Outcome, counts, plan, plan_long, total
 from tests.costs import ROOT, Cost, beyond_share, by_file, costly_files, read_costs, stored_costs, write_costs
 from tests.features import FEATURE_TESTS, is_feature_test
-from tests.selection import ALL, DEFAULT, EXTENDED, TIERS, is_extended
+from tests.selection import ALL, DEFAULT, EXTENDED, LONG, MEASURING, TIERS, is_extended
 
 UNMEASURED_FILES_MAX = 60
 """How many test files may be added, moved or deleted before the costs have to be measured again."""
@@ -67,6 +67,18 @@ def test_coverage_is_measured_by_the_extended_and_the_whole_run(tmp_path: Path) 
     assert [plan(tier, tmp_path)[1] is not None for tier in (DEFAULT, EXTENDED, ALL)] == [False, True, True]
 
 
+@pytest.mark.parametrize(
+    ("arguments", "has_workers"),
+    [([], True), (["--again", "--seed-factor", "2"], True), (["--any-commit"], True), (["-k", "year"], False)],
+)
+def test_long_tier_has_workers_unless_pytest_gets_arguments(arguments, has_workers, tmp_path: Path) -> None:
+    assert ("tests.workers" in plan_long(arguments, tmp_path).arguments) == has_workers
+
+
+def test_files_that_run_alone_have_long_tests() -> None:
+    assert [file for file in MEASURING if not LONG.may_have(file, (ROOT / file).read_text())] == []
+
+
 @pytest.mark.parametrize("speed", [1, 7])
 def test_costly_files_are_the_same_on_a_faster_machine(speed: int, tmp_path: Path) -> None:
     tests = {"a.py::one": 40, "a.py::two[x::y]": 30, "b.py::one": 20, "c.py::one": 6, "d.py::one": 4}
@@ -94,6 +106,7 @@ def test_stored_costs_describe_the_present_files() -> None:
 SUITE = """
 import os
 import pytest
+from tests.seeds import each_seed
 
 @pytest.fixture
 def broken():
@@ -107,7 +120,8 @@ def test_is_skipped(): pass
 @pytest.mark.component
 def test_of_another_tier(): pass
 @pytest.mark.long
-def test_passes_slowly(): pass
+@pytest.mark.parametrize("seed", each_seed(0, 2))
+def test_passes_slowly(seed): pass
 """
 
 
@@ -130,7 +144,9 @@ def test_runner_counts_results_and_prints_totals(tmp_path: Path) -> None:
     assert everything.stdout.splitlines()[-1] == "2 passed, 0 failed, 0 skipped"
     nothing = run("-k", "skipped")
     assert (nothing.returncode, nothing.stdout.splitlines()[-2]) == (1, "!! no test ran")
-    assert run("long").stdout.splitlines()[-1] == "1 passed, 0 failed, 0 skipped"
+    more_seeds = run("long", "--seed-factor", "3")
+    assert more_seeds.returncode == 0
+    assert more_seeds.stdout.splitlines()[-1].startswith("6 of 6 long tests have passed on ")
     unusable = run("unit", "--no-such-option")
     assert unusable.returncode == 1
     assert unusable.stdout.splitlines()[-1] == "0 passed, 1 failed, 0 skipped"
