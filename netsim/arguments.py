@@ -233,7 +233,7 @@ def _add_analysis_commands(commands: Subparsers, does: Handlers) -> None:
         "--example", action="store_true", help="print a description file with every key, its default and its meaning"
     )
     command.add_argument(
-        "--seeds", type=_count, default=4, metavar="K", help="number of seeds for each part (default: 4)"
+        "--seeds", type=_count, metavar="K", help="number of seeds for each part (default: 4, or 2 for a club)"
     )
     _add_workers(command)
     command.add_argument("--whole", action="store_true", help="simulate all nodes in every part, however long it takes")

@@ -45,7 +45,7 @@ def compare(club: ClubDescription, finality: Runs, storage: Runs) -> dict[str, A
         "chain_gb_a_year": executed_gb(club.network, CHUNK_BYTES // 1_000_000),
         "best": {"voters": best_voters["voters"], "copies": best_copies["copies"]},
         "suffices": not (best_voters["shortfalls"] or best_copies["shortfalls"]),
-        "steps": [*_steps(club, choose_voters(club, best_voters["voters"]), best_copies["copies"])],
+        "steps": [*creation_steps(club, choose_voters(club, best_voters["voters"]), best_copies["copies"])],
     }
 
 
@@ -152,7 +152,7 @@ def _group_costs(club: ClubDescription, group: NodeGroup, copies: int, placed: f
     }
 
 
-def _steps(club: ClubDescription, voters: Sequence[int], copies: int) -> Iterator[dict[str, str]]:
+def creation_steps(club: ClubDescription, voters: Sequence[int], copies: int) -> Iterator[dict[str, str]]:
     """Yield the commands that create a network, and where to run each. No command contains a group's name."""
     members, network = club.members, club.network
     founder = voters[0]
