@@ -9,6 +9,7 @@ Source: docs/internals/formats.md, "Compressed blocks".
 """
 
 import zlib
+from functools import lru_cache
 from typing import Final
 
 from consensus.encoding import MalformedError
@@ -49,6 +50,12 @@ def compress(data: bytes) -> bytes:
     """Return the compressed form of `data`, or `data` itself if it is too long or would not shrink."""
     if len(data) > PLAIN_BYTES_MAX:
         return data
+    return _deflate(bytes(data))
+
+
+@lru_cache(maxsize=16)
+def _deflate(data: bytes) -> bytes:
+    """Compress short data. The last results are cached, because all nodes of a simulation store the same block."""
     deflate = zlib.compressobj(wbits=_RAW, zdict=_DICTIONARY)
     return min(data, MARK + deflate.compress(data) + deflate.flush(), key=len)
 

@@ -11,7 +11,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from consensus import vrf
-from consensus.blocks.block import DoubleProposal, SignedHeader, header_signable, headers_conflict, vrf_input
+from consensus.blocks.block import (
+    Block,
+    DoubleProposal,
+    SignedHeader,
+    header_signable,
+    headers_conflict,
+    read_block,
+    vrf_input,
+)
 from consensus.blocks.checkpoint import ConsensusConfig, IncludedReport
 from consensus.blocks.finality import DoubleVote, Point, SignedVote, vote_signable, votes_conflict
 from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers, proposer
@@ -43,6 +51,10 @@ class Rules:
     """A cache of block results that all nodes of a simulation share. None for a real node, which has its own."""
     prove: Callable[[bytes, bytes], bytes] = vrf.prove
     """Returns the VRF proof for (secret, input)."""
+    read_block: Callable[[bytes], Block] = read_block
+    """Decodes a block from storage or from a sync response."""
+    replay: "Callable[[Rules, State, Block], State] | None" = None
+    """Replaces `extend` for the stored blocks that a node applies when it starts."""
 
 
 def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[bytes, ...], seed: Digest) -> bytes:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 from consensus.blocks.actions import Keep
-from consensus.blocks.block import Block, read_block
+from consensus.blocks.block import Block
 from consensus.blocks.compression import expand
 from consensus.encoding import MalformedError
 from consensus.ids import Digest
@@ -74,7 +74,9 @@ class Ancestry:
             yield Keep("chain", (key_of(self.height),), block)
             yield Keep("heights", (block,), key_of(self.height))
 
-    def stored_blocks(self, rows: Mapping[tuple[str, tuple[Any, ...]], bytes]) -> Iterator[tuple[Block, bytes]]:
+    def stored_blocks(
+        self, rows: Mapping[tuple[str, tuple[Any, ...]], bytes], read_block: Callable[[bytes], Block]
+    ) -> Iterator[tuple[Block, bytes]]:
         """Yield the stored blocks above the last final one: from the chain, from branches and from legacy rows."""
         names = {*self._above(), *(key[0] for (table, key) in rows if table == "branches")}
         read = [self._stored("blocks", name) for name in names]

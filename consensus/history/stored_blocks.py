@@ -1,10 +1,10 @@
 """Checks of stored blocks against their IDs. A damaged block counts as missing until a peer sends it again."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from consensus.blocks.actions import Keep
-from consensus.blocks.block import block_id, read_block
+from consensus.blocks.block import Block, block_id, read_block
 from consensus.blocks.compression import expand
 from consensus.encoding import MalformedError
 from consensus.history.ancestry import Ancestry, RowReader
@@ -16,11 +16,13 @@ LOST: Final = b""
 """The row of a block that could not be copied out of a damaged store."""
 
 
-def intact_block(row: bytes, name: bytes, network: Network) -> bytes | None:
+def intact_block(
+    row: bytes, name: bytes, network: Network, decode: Callable[[bytes], Block] = read_block
+) -> bytes | None:
     """Return the expanded block in a row, or None unless it has this ID. The ID does not cover the signatures."""
     try:
         data = expand(row)
-        return data if block_id(read_block(data).header, network) == name else None
+        return data if block_id(decode(data).header, network) == name else None
     except MalformedError:
         return None
 
@@ -28,9 +30,10 @@ def intact_block(row: bytes, name: bytes, network: Network) -> bytes | None:
 class StoredBlocks:
     """A reader of consensus rows that remembers the damaged blocks, so that they can be fetched again."""
 
-    def __init__(self, stored: RowReader, network: Network) -> None:
+    def __init__(self, stored: RowReader, network: Network, decode: Callable[[bytes], Block] = read_block) -> None:
         self._stored = stored
         self._network = network
+        self._decode = decode
         self.damaged: dict[Digest, None] = {}
         self.discovered = 0
         """The number of damaged blocks so far, without those that were known to be LOST."""
@@ -40,7 +43,7 @@ class StoredBlocks:
         row = self._stored(table, key)
         if table != "blocks":
             return row
-        data = None if row is None else intact_block(row, key, self._network)
+        data = None if row is None else intact_block(row, key, self._network, self._decode)
         if row is None or data is not None:
             self.damaged.pop(Digest(key), None)
         elif key not in self.damaged:

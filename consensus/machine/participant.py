@@ -92,7 +92,8 @@ class ConsensusParticipant:
         self.signatory: Signatory | None = None
         self.pool_signer: PoolSigner | None = None
         self._rows = rows
-        self.stored_blocks = StoredBlocks(stored or (lambda table, name: rows.get((table, (name,)))), self.spec.network)
+        read_row = stored or (lambda table, name: rows.get((table, (name,))))
+        self.stored_blocks = StoredBlocks(read_row, self.spec.network, rules.read_block)
         self._stored = self.stored_blocks.read
         self.finalised = FinalChain(self.spec, genesis, self._stored)
         self.tree = PagedTree(self.finalised.root, self.final, Pages(rules, self._stored))
@@ -168,7 +169,8 @@ class ConsensusParticipant:
             self.latest, self._doubles = read_votes(self._stored)
         rows = dict(self._rows)
         rows.update((("branches", (name,)), b"") for name in unchecked)
-        stored: list[BlockPage | tuple[Block, bytes]] = [*pages, *self.finalised.past.stored_blocks(rows)]
+        blocks = self.finalised.past.stored_blocks(rows, self.rules.read_block)
+        stored: list[BlockPage | tuple[Block, bytes]] = [*pages, *blocks]
         # The normal sync brings back a damaged block that is not final, unless the peers have abandoned its branch.
         out += [
             Keep(table, (name,), None)
@@ -192,7 +194,7 @@ class ConsensusParticipant:
             while not self._known.is_near(parent, header.slot):
                 yield self._known.approach(parent, header.slot)
             with suppress(InvalidBlockError):  # a later release may reject a stored block: resync from peers
-                state = extend(self.rules, self._known.latest_state(parent, header.slot), block)
+                state = (self.rules.replay or extend)(self.rules, self._known.latest_state(parent, header.slot), block)
                 self._join(block, data, state, is_late=False)
         if self.tree.is_full:
             out += self._page_out()
@@ -595,7 +597,12 @@ class ConsensusParticipant:
         if not valid:
             insert_bounded(self._unpayable, state.id, None, REMEMBERED_MAX)
             return self._refuse(Topic.BLOCKS, INVALID_PAYLOAD)[1]
-        out = self._join(block, data, state, is_late=is_late) + self._process_dependents(now, state.id)
+        out: list[ConsensusAction] = [
+            # Under earlier rules, the node can be rolled back to a release that reads only plain blocks.
+            Keep("blocks", (state.id,), compress(data) if state.checkpoint.rules >= RULES_3 else data),
+            Keep("branches", (state.id,), b""),
+        ]
+        out += self._join(block, data, state, is_late=is_late) + self._process_dependents(now, state.id)
         for peer in [peer for peer, name in self._catching.items() if name == state.id]:
             del self._catching[peer]
             out.append(FetchBlocks(peer, self.block_locator(state.id)))
@@ -634,10 +641,7 @@ class ConsensusParticipant:
             self._count(signed, is_placed=signed.vote.voter not in nominees)
         self._doubles |= {evidence.first.vote.voter for evidence in block.body.double_votes}
         out: list[ConsensusAction] = [
-            # Under earlier rules, the node can be rolled back to a release that reads only plain blocks.
-            Keep("blocks", (state.id,), compress(data) if state.checkpoint.rules >= RULES_3 else data),
-            Keep("branches", (state.id,), b""),
-            Notify(NewBlock(state.id, header.parent, header.slot, header.rank, header.entity)),
+            Notify(NewBlock(state.id, header.parent, header.slot, header.rank, header.entity))
         ]
         return out if self.signatory is None else out + self.signatory.observe_block(state, block)
 
@@ -700,7 +704,7 @@ class ConsensusParticipant:
     def on_sync_response(self, now: Millis, peer: NodeId, answer: bytes) -> tuple[Acceptance, list[ConsensusAction]]:
         """Process the blocks of a sync response in order, and request more as long as the peer sends new ones."""
         try:
-            read = [(read_block(data), data) for data in unpack(catchup.BlockAnswer, answer).blocks]
+            read = [(self.rules.read_block(data), data) for data in unpack(catchup.BlockAnswer, answer).blocks]
         except MalformedError as error:
             return self._refuse(Topic.BLOCKS, str(error))
         if read and (fact := catchup.detect_gap(peer, read[0][0].header, self.tree.__contains__, self.finalised.past)):

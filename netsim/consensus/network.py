@@ -10,11 +10,13 @@ connected to, but no challenges are sent. The subject here is who may propose an
 """
 
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from functools import lru_cache
 from random import Random
 from typing import Any, Final, NamedTuple
 
 from consensus import vrf
 from consensus.blocks.actions import Spread, Topic
+from consensus.blocks.block import read_block
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.inclusion import Rules, check_report
 from consensus.blocks.state import State, checkpoint_at_epoch, genesis_state
@@ -27,6 +29,7 @@ from consensus.members.tally import Work
 from consensus.params import PER_MILLE, Params
 from consensus.reasons import Acceptance, Reason
 from consensus.signing import EraKeys, KeyPair
+from netsim.consensus.replays import REPLAYED_MAX, CachedReplay
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import EPOCH
@@ -84,7 +87,8 @@ class SharedConsensusSetup:
         self.have_signed = set[int]()
         """The nodes whose keys are marked as used, by their daemon or by a restore."""
         self._proofs: dict[tuple[bytes, bytes, bytes], bytes | None] = {}
-        self.rules = Rules(self.spec, CachedVerify(), self._verify_proof, {})
+        decode = lru_cache(REPLAYED_MAX)(read_block)
+        self.rules = Rules(self.spec, CachedVerify(), self._verify_proof, {}, read_block=decode, replay=CachedReplay())
         self.on_announce: Callable[[NodeId, Announce], None] = lambda _node, _record: None
         """Called for each record that a node broadcasts. An event would change the steps in replay files."""
 

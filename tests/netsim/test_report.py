@@ -16,7 +16,7 @@ from netsim.__main__ import main
 
 KEYS = {
     *("scenario", "seed", "nodes", "options", "faults", "virtual_s", "partial", "ok", "broken", "digest", "command"),
-    *("verdict", "findings", "affected", "network_create", "faults_skipped"),
+    *("verdict", "findings", "affected", "network_create", "network_spec", "faults_skipped"),
     *(
         "events",
         "events_per_s",
