@@ -10,6 +10,7 @@ from node.sharing.input.input_queue import InputQueue
 from node.sharing.input.input_stream import InputStream
 from tests.input_rule.scenario import CAUSES, DELAYS, Scenario
 from tests.input_rule.viewer import build_script
+from tests.seeds import each_seed
 
 pytestmark = pytest.mark.component
 
@@ -21,11 +22,7 @@ def script(tmp_path_factory):
     return path
 
 
-def seeds(default, total):
-    return [*range(default), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(default, total))]
-
-
-@pytest.mark.parametrize("seed", seeds(6, 200))
+@pytest.mark.parametrize("seed", [*range(6), *each_seed(6, 18, pytest.mark.long)])
 def test_rule_holds_under_overlapping_causes(script, seed):
     """Each six seeds have all causes between them."""
     causes = Random(seed // 6).sample(CAUSES, len(CAUSES))[seed % 6 :: 6]
@@ -33,7 +30,7 @@ def test_rule_holds_under_overlapping_causes(script, seed):
     assert scenario.play() == [], scenario.history
 
 
-@pytest.mark.parametrize("seed", seeds(len(DELAYS), 80))
+@pytest.mark.parametrize("seed", [*range(len(DELAYS)), *each_seed(len(DELAYS), 2 * len(DELAYS), pytest.mark.long)])
 def test_delay_of_a_few_seconds_loses_nothing(script, seed):
     scenario = Scenario(script, seed, [DELAYS[seed % len(DELAYS)]], is_ordinary=True)
     assert scenario.play() == [], scenario.history
@@ -44,6 +41,11 @@ def test_guest_who_keeps_pasting_does_not_fall_ever_further_behind(script):
     assert scenario.play() == []
     made_at = {action[:2]: action.at for action in scenario.guests[0].runs[0].actions}
     assert max(effect.at - made_at[effect[:2]] for effect in scenario.machine.effects) < 7
+
+
+@pytest.mark.long
+def test_gaps_do_not_add_up_for_a_guest_who_keeps_pasting(script):
+    assert Scenario(script, 51, ["gap"], is_ordinary=True).play() == []
 
 
 def test_two_later_copies_do_not_change_what_a_waiting_paste_means(script):

@@ -148,7 +148,7 @@ class InputQueue:
         if event is FETCH:
             stream.pauses.restart(now)
         elif step.is_queued:
-            stream.pauses.note_applied(*stream.waiting[0], now)
+            stream.pauses.note_applied(*stream.waiting[0], now, stream.round_trip)
         if step.is_queued:
             stream.advance()
 

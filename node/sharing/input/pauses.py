@@ -27,10 +27,12 @@ UNSEEN_SHARE: Final = 0.97
 """The part of a pause that is kept, so that even input without a break catches up."""
 SEEN_SHARE: Final = 0.9
 """The same if the guest's picture already showed the earlier input. A guest who waits for it only repeats the delay."""
-PASTE_WAIT_S: Final = 1.5
-"""What a paste can cost without a stall: the viewer first waits for the report of a copy, or for an upload."""
 BACKLOG_S: Final = 2.0
-"""Once such waits add up to this, pauses are shortened further, or a guest who keeps pasting would fall ever behind."""
+"""Once waits add up to this, pauses are shortened further, or a guest who never rests would fall ever behind."""
+ONE_WAIT_S: Final = 1.5
+"""The most that one wait counts towards that. A single delay does not grow, and is no reason to hurry."""
+CAUGHT_UP_S: Final = 0.5
+"""The delay below which earlier waits are forgotten. It allows for jitter."""
 
 
 class _Mark(NamedTuple):
@@ -49,8 +51,8 @@ class Pauses:
         self._movement: _Mark | None = None
         self._has_settled = True
         self._was_busy = False
-        self._backlog_s = 0.0
-        """The part of the present delay that pastes have caused."""
+        self._delay_s = self._backlog_s = 0.0
+        """How far the desktop is behind the guest, and the waits that have added up since it last caught up."""
 
     def schedule(self, event: InputEvent, stamp: Stamp, *, is_held: bool, keeps_rest: bool) -> None:
         """Set `due_at`. `is_held` says that the guest holds a button down."""
@@ -61,14 +63,16 @@ class Pauses:
                 pause = stamp.time - mark.made_at if is_held else min(kept, longest)
                 self.due_at = max(self.due_at, mark.applied_at + pause)
 
-    def note_applied(self, event: InputEvent, stamp: Stamp, now: float) -> None:
-        """Note that the scheduled event has been applied."""
+    def note_applied(self, event: InputEvent, stamp: Stamp, now: float, round_trip: float) -> None:
+        """Note that the scheduled event has been applied. `round_trip` is the age of input that nothing holds up."""
         is_punctual = 0 <= now - self.due_at <= PUNCTUAL_S and not event.is_escape
         mark = _Mark(event, stamp.time, self.due_at if is_punctual else now)
-        if last := self._movement or self._action:
-            added_s = (mark.applied_at - last.applied_at) - (mark.made_at - last.made_at)
-            is_paste = event.is_paste_key or event.kind in {"p", "u"}
-            self._backlog_s = max(0.0, self._backlog_s + min(added_s, PASTE_WAIT_S * is_paste))
+        delay_s = mark.applied_at - stamp.seen_at - stamp.shown_s - round_trip
+        # Stalls on the way do not add up, because the desktop works on meanwhile. Waits here do, and those of a paste,
+        # which the viewer holds back until the desktop has applied all earlier input.
+        waited_s = inf if event.is_paste_key or event.kind in {"p", "u"} else now - stamp.arrived_at
+        added_s = max(0.0, min(delay_s - self._delay_s, waited_s, ONE_WAIT_S))
+        self._delay_s, self._backlog_s = delay_s, self._backlog_s + added_s if delay_s > CAUGHT_UP_S else 0.0
         if event.kind == "m":
             self._movement = mark
         else:

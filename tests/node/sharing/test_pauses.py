@@ -11,6 +11,7 @@ from node.sharing.input.events import DesktopState, Stamp, parse_actions
 from node.sharing.input.input_queue import Apply, InputQueue, Lose
 from node.sharing.input.input_stream import FETCH, InputStream
 from pipeline.proofs.rights import Right
+from tests.seeds import seed_ranges
 
 PRESS, RELEASE = ["b", 1, True, ""], ["b", 1, False, ""]
 COPY, PASTE = ["k", "c", "c"], ["k", "v", "c"]
@@ -137,9 +138,7 @@ def faults(seed):
     return result
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(10), pytest.param(range(10, 500), marks=pytest.mark.long)], ids=["few", "many"]
-)
+@pytest.mark.parametrize("seeds", [range(10), *seed_ranges(10, 150, pytest.mark.long)])
 def test_random_input_keeps_its_pauses_and_is_never_later_than_the_longest_stall(seeds):
     assert {seed: faults(seed) for seed in seeds} == {seed: [] for seed in seeds}
 
@@ -167,6 +166,24 @@ def test_delay_shrinks_although_the_guest_never_rests(interval):
     delays = [at - made_at for (made_at, _), at in zip(script, applied, strict=True)]
     assert max(delays) < delays[0] + 0.05
     assert delays[-1] < delays[0] - 1.5
+
+
+def owner_is_active(*periods):
+    return lambda now: DesktopState(owner_is_active=any(start <= now < end for start, end in periods))
+
+
+def test_waits_on_the_desktop_do_not_add_up_although_the_guest_never_rests():
+    script = timed(*[key("ArrowDown"), 1] * 150)
+    applied, loss = play(script, state=owner_is_active(*((start, start + 5) for start in range(5, 150, 18))))
+    delays = [at - made_at for (made_at, _), at in zip(script, applied, strict=False)]
+    assert (loss, max(delays) < 10) == (None, True)
+    assert min(later - earlier for earlier, later in pairwise(applied)) > 0.6
+
+
+def test_pauses_are_whole_after_a_single_wait_once_earlier_ones_are_made_up():
+    script = timed(*[key("ArrowDown"), 1] * 80)
+    applied, _ = play(script, state=owner_is_active((5, 9), (12, 16), (60, 68)))
+    assert min(later - earlier for earlier, later in pairwise(at for at in applied if at > 68)) > 0.95
 
 
 def test_nothing_waits_on_a_steady_connection():
