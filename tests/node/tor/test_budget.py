@@ -49,3 +49,23 @@ async def test_only_temporary_services_wait_for_the_guards(autojump_clock, nurse
     await trio.sleep(180 if is_temporary else 4)
     assert len(onions.published) == 9
     assert (min(map(lowest_allowance, created.values())) >= 20) == is_temporary
+
+
+@pytest.mark.parametrize(
+    ("circuits", "wait_s"),
+    [
+        ("a" * budget.OWED_MAX, 0),
+        ("ab" * budget.OWED_MAX, 0),
+        ("a" * (budget.OWED_MAX + 1), 0.5),
+        ("b" + "a" * (budget.OWED_MAX + 20), 10),
+        ("a" * 1000, (60 - budget.OWED_MAX) / 2),
+    ],
+    ids=["at the limit", "at the limit of two guards", "one more", "many more", "more than the whole allowance"],
+)
+async def test_publication_waits_until_each_guard_is_within_the_limit(autojump_clock, monkeypatch, circuits, wait_s):
+    monkeypatch.setattr(budget, "random", SimpleNamespace(uniform=min))
+    account, started_at = budget.CircuitBudget(circuits_per_s=2), trio.current_time()
+    for guard in circuits:
+        account.note(TorEvent("CIRC", f"1 EXTENDED ${guard} PURPOSE=GENERAL"))
+    async with account.publication():
+        assert trio.current_time() - started_at == wait_s
