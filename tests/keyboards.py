@@ -162,7 +162,7 @@ class Keyboard:
 
     def shortcut(self, shortcut: Shortcut) -> Sequence[int]:
         """Return the keys of a shortcut: by its character on a Latin layout, and by its US position on others."""
-        keymap, group = self.xkb.keymap(), self.xkb.state().group
+        keymap, group = self.xkb.snapshot().keymap, self.xkb.state().group
         codes = [
             code
             for code in range(9, 66)
@@ -171,7 +171,7 @@ class Keyboard:
         return [*(HELD[letter] for letter in shortcut.modifiers), codes[0] if codes else shortcut.code]
 
     def _chord(self, keysym: int, unlocked: int = 0) -> Sequence[int]:
-        keymap, state = self.xkb.keymap(), self.xkb.state()
+        keymap, state = self.xkb.snapshot().keymap, self.xkb.state()
         for bits, held in ((0, []), (X.ShiftMask, [SHIFT]), (X.Mod5Mask, [ALT_GR])):
             for code in keymap.codes(keysym):
                 if code < 95 and keymap.keysym(code, state.group, state.locked & ~unlocked | bits) == keysym:

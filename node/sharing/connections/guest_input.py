@@ -23,6 +23,10 @@ if TYPE_CHECKING:
 
 POLL_S: Final = (0.002, 0.2)
 """The first and the longest interval at which waiting input is tried again."""
+FRESH_S: Final = 0.4
+"""A review does not repeat an observation of the desktop that is younger. Every event brings one of its own."""
+WATCH_S: Final = 0.6
+"""The longest time between observations while a guest has control."""
 STREAM_CHARACTERS_MAX: Final = 64
 DISCONNECTED: Final = "the connection was interrupted"
 NOT_PASTED: Final = "the program did not fetch what was pasted"
@@ -44,6 +48,7 @@ class GuestInput:
         self._streams = dict[NodeId, InputStream]()
         self._stepping = trio.Lock()
         """Held from a decision until its outcome is noted, so that an acknowledgement is exact."""
+        self._observed_at = -inf
         self._wakeups = dict[Guest, trio.Event]()
         self._reported = dict[Guest, dict[str, object]]()
         """The last acknowledgement on each connection that takes them."""
@@ -123,12 +128,13 @@ class GuestInput:
     # ------------------------------------------------------------------ changes on the desktop
 
     def review(self) -> None:
-        """Look at the desktop and at all waiting input again. Call it after any change, and a few times a second."""
+        """Look at all waiting input again, and at the desktop. Call it after any change, and a few times a second."""
         grants, now = self._desktop.grants, trio.current_time()
         is_blocked = bool(grants.input_refusal(despite_gap=not self._injector.needs_video))
         self.queue.note_recording(now, has_gap=bool(grants.missing), is_blocked=is_blocked)
+        is_due = now - self._observed_at >= FRESH_S or self._injector.owner_is_active
         for guest in self._desktop.guests:
-            self._wake(guest)
+            self._wake(guest, is_due=is_due or self._is_pending(guest))
         for node, stream in self._streams.items():
             if stream.waiting and not any(guest.node == node for guest in self._wakeups):
                 self._expire(node, stream)
@@ -156,11 +162,12 @@ class GuestInput:
         if is_over and any(stream.count_waiting(DISCONNECTED)[1:]):
             self._desktop.audit("input_lost", node=node.hex(), **stream.close(DISCONNECTED, now)._asdict())
 
-    def _wake(self, guest: Guest) -> None:
+    def _wake(self, guest: Guest, *, is_due: bool = True) -> None:
         if stream := self._streams.get(guest.node):
             stream.round_trip = guest.lag_ms / 1000
-            stream.waived -= self._desktop.grants.held(guest.node)
-        if guest in self._wakeups:
+            if stream.waived:
+                stream.waived -= self._desktop.grants.held(guest.node)
+        if is_due and guest in self._wakeups:
             self._wakeups[guest].set()
 
     def _refusal(self, guest: Guest, right: Right) -> str:
@@ -205,7 +212,7 @@ class GuestInput:
 
     def _next_attempt(self, guest: Guest, progressed_at: float) -> float:
         if not self._is_pending(guest):
-            return inf
+            return trio.current_time() + WATCH_S
         now, due_at = trio.current_time(), self._streams[guest.node].pauses.due_at
         shortest, longest = POLL_S
         poll_at = now + max(shortest, min((now - progressed_at) / 8, longest))
@@ -229,7 +236,8 @@ class GuestInput:
         if (halted_s := trio.current_time() - asked_at) > STALL_S:
             for waiting in self._streams.values():
                 waiting.pauses.postpone(halted_s)
-        self.queue.observe(state, trio.current_time())
+        self._observed_at = trio.current_time()
+        self.queue.observe(state, self._observed_at)
         if (stream := self._streams.get(guest.node)) is None or guest not in self._desktop.guests:
             return False
         step = self.queue.next_step(stream, self._refusals(guest), trio.current_time())

@@ -101,7 +101,7 @@ class Grants:
             return self._interruption(despite_gap=False)
         if guest.watches and channel is not Right.SOUND:
             return "only a guest of this desktop may do that, and not an observer"
-        if channel not in self.held(node) and not (item and self._spent_on.get((node, channel)) == item):
+        if self._grant(node, channel) is _Grant.DENIED and not (item and self._spent_on.get((node, channel)) == item):
             return f"the desktop's owner has not allowed this ({channel})"
         if self.is_paused:
             return PAUSED

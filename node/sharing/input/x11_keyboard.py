@@ -19,7 +19,7 @@ from node.sharing.input.events import InputRefusedError
 from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.keysyms import FUNCTION_KEYS, VOID, is_letter
 from node.sharing.input.spare_keys import LEARN_S, Slot, SpareKeys
-from node.sharing.input.xkb import Keymap, LockState, Xkb
+from node.sharing.input.xkb import KeyboardSnapshot, Keymap, LockState, Xkb
 
 LEVEL_3 = 0xFE03
 LEVEL_5 = 0xFE11
@@ -75,7 +75,7 @@ class XKeyboard:
 
     def strokes(self, keysyms: Iterable[int], modifiers: str) -> int:
         """Press and release keys in one write, up to the first that the layout lacks, and return their number."""
-        keymap, state, held = self._read()
+        keymap, state, held, repeats = self._read()
         keys = list[_KeyPosition]()
         for keysym in keysyms:
             key = self._find(keymap, state, keysym, modifiers)
@@ -93,7 +93,6 @@ class XKeyboard:
         if any(key.code in self._written for key in keys):
             self._readers.note()
         lingers = ("a" in modifiers or "m" in modifiers) and not held
-        repeats = bool(self._display.get_keyboard_control().global_auto_repeat)
         self._before_write()
         with self._uninterrupted(), self._without_repeat() if repeats else nullcontext():
             for key in keys:
@@ -105,7 +104,7 @@ class XKeyboard:
 
     def compose(self, keysyms: Sequence[int]) -> bool:
         """Type a dead key and its character, or neither: a lone dead key would change the next character."""
-        keymap, state, _ = self._read()
+        keymap, state, *_ = self._read()
         codes = {key.code for keysym in keysyms if (key := self._find(keymap, state, keysym, ""))}
         return len(codes) == len(keysyms) and bool(self.strokes(keysyms, ""))
 
@@ -122,7 +121,7 @@ class XKeyboard:
     @contextmanager
     def holding(self, modifiers: str, *, with_keys: bool = True) -> Iterator[None]:
         """Apply exactly these modifiers to the block's pointer events, by pressing their keys or by locking them."""
-        keymap, state, held = self._read()
+        keymap, state, held, _ = self._read()
         bits = _bits(keymap, modifiers)
         pressed, locked = (bits, 0) if with_keys else (0, bits)
         during = LockState(state.locked | locked, state.group)
@@ -137,23 +136,24 @@ class XKeyboard:
             self._display.change_keyboard_mapping(code, [[X.NoSymbol]])
         self._keys(X.KeyRelease, self._restored)
 
-    def _read(self) -> tuple[Keymap, LockState, list[int]]:
-        """Return the layout, the locks and the modifier keys that are down."""
+    def _read(self) -> KeyboardSnapshot:
+        """Return the keyboard's layout and state. Of the keys that are down, it lists only the modifiers."""
         # Each keyboard has its own layout, and programs see that of the one used last. This makes it XTEST's.
         self._keys(X.KeyRelease, [NO_KEY])
-        keymap = self._xkb.keymap()
-        down = self._display.query_keymap()
+        keymap, state, down, repeats = self._xkb.snapshot()
         held = list[int]()
-        for code in (8 * at + bit for at, byte in enumerate(down) if byte for bit in range(8) if byte >> bit & 1):
+        for code in down:
             if (keysym := keymap.keysym(code, 0, 0)) in _LOCKS:  # pressing it again would toggle the lock
                 self._keys(X.KeyRelease, [code])
             elif keysym in {*_MODIFIERS, XK.XK_Mode_switch} or code in keymap.modifiers:
                 held.append(code)
         self._keys(X.KeyRelease, [code for code in self._restored if code not in held])
+        if down or self._restored:  # a release may have changed it
+            state = self._xkb.state()
         self._restored = [code for code in self._restored if code in held]
         if keymap is not self._keymap:
             self._update_spare(keymap)
-        return keymap, self._xkb.state(), held
+        return KeyboardSnapshot(keymap, state, held, repeats)
 
     def _update_spare(self, keymap: Keymap) -> None:
         """After a layout change, forget the temporary key mappings that it removed, and note newly unused keys."""
@@ -168,7 +168,7 @@ class XKeyboard:
 
     def borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> None:
         """Map a keysym, and as many queued ones as fit, to unused keys if the programs are ready for that."""
-        keymap, state, _ = self._read()
+        keymap, state, *_ = self._read()
         if not self.spare.meanings:
             raise InputRefusedError(NO_SPARE_KEY)
         if not self._readers.allow_keymap_change():

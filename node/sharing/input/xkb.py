@@ -1,6 +1,6 @@
 """The layout and state of an X display's keyboard, through the XKB requests that python-xlib does not have.
 
-Source: The X Keyboard Extension: Protocol Specification, chapter 7 and appendix D.
+Source: The X Keyboard Extension: Protocol Specification, chapter 7 and appendix D; the core protocol.
 """
 
 import struct
@@ -17,6 +17,8 @@ _USE_EXTENSION = 0
 _GET_STATE = 4
 _LATCH_LOCK_STATE = 5
 _GET_MAP = 8
+_QUERY_KEYMAP = 44
+_GET_KEYBOARD_CONTROL = 103
 _TYPES_SYMBOLS_MODIFIERS: Final = 0b111
 _CLAMP = 0x40
 _REDIRECT = 0x80
@@ -30,7 +32,7 @@ class _Command(rq.Request):  # type: ignore[misc]
 class _Query(rq.ReplyRequest):  # type: ignore[misc]
     _request = _BODY
     _reply = rq.Struct(
-        rq.ReplyCode(), rq.Pad(1), rq.Card16("sequence_number"), rq.ReplyLength(), rq.Binary("data", pad=0)
+        rq.ReplyCode(), rq.Card8("detail"), rq.Card16("sequence_number"), rq.ReplyLength(), rq.Binary("data", pad=0)
     )
 
 
@@ -112,6 +114,15 @@ class Keymap:
 _parsed: Final = lru_cache(4)(Keymap)
 
 
+class KeyboardSnapshot(NamedTuple):
+    """All that decides what a key would type."""
+
+    keymap: Keymap
+    state: LockState
+    down: list[int]
+    repeats: bool
+
+
 class Xkb:
     """The XKB extension on one connection."""
 
@@ -120,15 +131,20 @@ class Xkb:
         if (extension := connection.query_extension("XKEYBOARD")) is None:
             raise NoDisplayError("this X server has no XKEYBOARD extension, which typing requires: use Xorg or --fresh")
         self._to = {"display": connection.display, "opcode": extension.major_opcode}
-        self._query(_USE_EXTENSION, struct.pack("=HH", 1, 0))
+        self._query(_USE_EXTENSION, struct.pack("=HH", 1, 0)).reply()
 
-    def keymap(self) -> Keymap:
-        """Fetch the current layout."""
-        return _parsed(self._query(_GET_MAP, struct.pack("=HH20x", CORE_KEYBOARD, _TYPES_SYMBOLS_MODIFIERS)))
+    def snapshot(self) -> KeyboardSnapshot:
+        """Fetch the keyboard's layout and state in one round trip, because every key needs them."""
+        keymap = self._query(_GET_MAP, struct.pack("=HH20x", CORE_KEYBOARD, _TYPES_SYMBOLS_MODIFIERS))
+        keys, control = (self._query(0, b"", opcode=opcode) for opcode in (_QUERY_KEYMAP, _GET_KEYBOARD_CONTROL))
+        state = self.state()  # replies arrive in order, so the others are here as well
+        down = [8 * at + bit for at, byte in enumerate(_data(keys)) if byte for bit in range(8) if byte >> bit & 1]
+        control.reply()
+        return KeyboardSnapshot(_parsed(_data(keymap)), state, down, bool(control.detail))
 
     def state(self, device: int = CORE_KEYBOARD) -> LockState:
         """Fetch the current locks of the display, or of one input device."""
-        reply = self._query(_GET_STATE, struct.pack("=H2x", device))
+        reply = _data(self._query(_GET_STATE, struct.pack("=H2x", device)))
         return LockState(locked=reply[3], group=reply[5], latched=reply[2])
 
     def lock(self, state: LockState) -> None:
@@ -136,5 +152,11 @@ class Xkb:
         body = struct.pack("=H6B4x", CORE_KEYBOARD, 0xFF, state.locked, True, state.group, 0xFF, state.latched)
         _Command(**self._to, minor=_LATCH_LOCK_STATE, body=body)
 
-    def _query(self, minor: int, body: bytes) -> bytes:
-        return bytes(_Query(**self._to, minor=minor, body=body).data)
+    def _query(self, minor: int, body: bytes, **core: int) -> _Query:
+        """Queue a request of this extension, or of the core protocol if an `opcode` is given."""
+        return _Query(**self._to | core, defer=True, minor=minor, body=body)
+
+
+def _data(query: _Query) -> bytes:
+    query.reply()
+    return bytes(query.data)

@@ -44,10 +44,12 @@ def file_refusal(policy: Policy, name: str, length: int) -> str:
 
 def is_open(policy: Policy, now: Millis) -> bool:
     """Return whether `now` is within the hours in which the policy admits guests."""
+    if not policy.hours:
+        return True
     at = datetime.fromtimestamp(now / 1000, ZoneInfo(policy.clock) if policy.clock != "UTC" else UTC)
     minute = 60 * at.hour + at.minute
     today = at.weekday()
-    return not policy.hours or any(_is_within(hour, today, minute) for hour in policy.hours)
+    return any(_is_within(hour, today, minute) for hour in policy.hours)
 
 
 def guest_refusal(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:

@@ -3,7 +3,7 @@
 import json
 from collections import Counter
 from contextlib import asynccontextmanager
-from itertools import count
+from itertools import count, pairwise
 
 import pytest
 import trio
@@ -12,7 +12,7 @@ from node.sharing.connections.guest_input import DISCONNECTED, NOT_PASTED, STREA
 from node.sharing.connections.guest_messages import handle_message
 from node.sharing.connections.guest_rights import CONFIRMING, INPUT, PAUSED
 from node.sharing.connections.guests import Guest
-from node.sharing.host.desktop import SharedDesktop
+from node.sharing.host.desktop import QUIET_S, SharedDesktop
 from node.sharing.input import input_queue, input_stream
 from node.sharing.input.events import BUTTONS_MAX, COORDINATE_MAX, STEPS_MAX, DesktopState
 from node.sharing.input.pauses import PAUSE_MAX_S
@@ -430,3 +430,15 @@ async def test_batch_ends_before_a_key_that_may_not_be_applied(autojump_clock):
         await trio.sleep(input_queue.AGE_MAX_S + 1)
         await viewer.send(viewer.make(["t", "ab"]), viewer.make(["t", "cd"]) | stale)
         assert (stage.typed, viewer.lost) == ("ab", input_queue.TOO_OLD)
+
+
+async def test_desktop_is_observed_once_for_each_key_and_regularly_without_any(autojump_clock):
+    async with visit() as (stage, viewer):
+        times, observe = [], stage.devices.observe
+        stage.devices.observe = lambda: times.append(trio.current_time()) or observe()
+        for _ in range(20):
+            await viewer.do(["t", "a"])
+            await trio.sleep(0.2)
+        assert len(times) == 20
+        await trio.sleep(5)
+        assert max(later - earlier for earlier, later in pairwise([*times, trio.current_time()])) < QUIET_S + 0.01

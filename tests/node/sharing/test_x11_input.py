@@ -102,14 +102,14 @@ async def test_keymap_is_unchanged_until_program_has_read_earlier_keys(tmp_path,
     async with desktop(tmp_path) as owner:
         for rare in "ζλ":
             async with during_halt(owner.program.process.pid, owner.play, ["t", "a" + rare]):
-                assert owner.keyboard.xkb.keymap().codes(keysyms.of_character(rare)) == []
+                assert owner.keyboard.xkb.snapshot().keymap.codes(keysyms.of_character(rare)) == []
             assert text_of(await owner.received()) == "a" + rare
 
 
 async def test_each_keymap_change_provides_for_as_many_characters_as_fit(tmp_path, monkeypatch):
     monkeypatch.setattr(key_readers, "FETCH_S", 600)
     async with desktop(tmp_path) as owner:
-        slots = 2 * len(owner.keyboard.xkb.keymap().unused)
+        slots = 2 * len(owner.keyboard.xkb.snapshot().keymap.unused)
         assert text_of(await owner.received(["t", RARE[:slots]])) == RARE[:slots]
         text = RARE[slots] + RARE[: slots - 1]  # each character evicts the next one
         with mock.patch.object(SpareKeys, "assign", autospec=True, side_effect=SpareKeys.assign) as assign:
@@ -128,13 +128,13 @@ async def test_hanging_program_delays_keymap_change_only_briefly(tmp_path):
 async def test_stopped_program_gets_all_characters_and_spare_keys_are_freed(tmp_path: Path) -> None:
     async with virtual_display(640, 360) as display, receiver(display, tmp_path) as program:
         owner = Desktop(display, X11InputInjector(display), Keyboard(display), program)
-        unused = owner.keyboard.xkb.keymap().unused
+        unused = owner.keyboard.xkb.snapshot().keymap.unused
         async with during_halt(program.process.pid, owner.play, ["t", RARE], *CLICK, seconds=1.5) as is_waiting:
             assert is_waiting()
         received = await owner.received()
         assert (text_of(received), received[-1].name) == (RARE, "1")
         owner.hands.close()
-        assert owner.keyboard.xkb.keymap().unused == unused
+        assert owner.keyboard.xkb.snapshot().keymap.unused == unused
         owner.keyboard.connection.close()
 
 
@@ -151,7 +151,7 @@ async def test_busy_browser_receives_every_character(
         await window.until("document.hasFocus() && document.activeElement.matches('textarea')")
         hands, keyboard = X11InputInjector(window.display), Keyboard(window.display)
         await keyboard.set(Setting("fr,ru", 1, caps_lock=True))
-        slots = 2 * len(keyboard.xkb.keymap().unused)
+        slots = 2 * len(keyboard.xkb.snapshot().keymap.unused)
         text = RARE[-2 * slots - 1 :] + MIXED_TEXT
         assert len(set(text) & set(RARE)) > 2 * slots, "every spare key changes its meaning twice"
         # A browser that is stopped while it still fetches the new layout would miss the next change of the keymap.
@@ -171,7 +171,7 @@ async def test_busy_browser_receives_every_character(
 async def test_character_is_refused_if_the_layout_has_no_spare_key(tmp_path):
     async with desktop(tmp_path) as owner:
         await owner.received()
-        for code in owner.keyboard.xkb.keymap().unused:
+        for code in owner.keyboard.xkb.snapshot().keymap.unused:
             owner.keyboard.connection.change_keyboard_mapping(code, [[keysyms.of_character("¤")]])
         owner.keyboard.connection.sync()
         assert await owner.play(["t", "rm ζ*\n"]) == NO_SPARE_KEY
