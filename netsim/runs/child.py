@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 from netsim.engine.replay import code_digest
 from node.exits import UNAVAILABLE
 from node.runtime import entrypoint
+from node.runtime.startup import permanent_imports
 from node.text.console import Console
 from pipeline.child_messages import exit_failure
 from pipeline.programs import enter, python_command
@@ -102,7 +103,8 @@ def main() -> int:
         with os.fdopen(os.dup(1), "wb") as output:
             os.dup2(2, 1)  # a designer's behaviour may print
             output.write(f"{code_version()}\n".encode())
-            call = pickle.load(sys.stdin.buffer)  # noqa: S301 (from the parent)
+            with permanent_imports():
+                call = pickle.load(sys.stdin.buffer)  # noqa: S301 (from the parent)
             threading.Thread(target=_exit_with_parent, daemon=True).start()
             pickle.dump(call(), output)
         return 0

@@ -112,22 +112,26 @@ def run_all(
     """
     if not calls:
         return True
-    ended = SimpleQueue[Future[ChildOutput]]()
+    ended = SimpleQueue[int]()
     total = sum(cost for _, cost in calls)
     done = 0.0
+
+    def submit(pool: RunPool, number: int) -> Future[ChildOutput]:
+        future = pool.submit(number, pickle.dumps(calls[number][0]))
+        future.add_done_callback(lambda _: ended.put(number))
+        return future
+
     try:
         with closing(_open_pool(workers)) as pool, Progress(as_lines=as_lines) as progress:
-            pending = {pool.submit(number, pickle.dumps(call)): number for number, (call, _) in enumerate(calls)}
-            for future in pending:
-                future.add_done_callback(ended.put)
+            # Nothing else may keep a future, or Dask would compute it again when its worker leaves.
+            pending = {number: submit(pool, number) for number in range(len(calls))}
             while pending:
                 pool.check()
-                running = sum(pool.shares.get(number, 0) * calls[number][1] for number in pending.values())
+                running = sum(pool.shares.get(number, 0) * calls[number][1] for number in pending)
                 progress.report((done + running) / total, describe())
                 with suppress(Empty):
-                    future = ended.get(timeout=POLL_S)
-                    number = pending.pop(future)
-                    outcome = _outcome(future, pool)
+                    number = ended.get(timeout=POLL_S)
+                    outcome = _outcome(pending.pop(number), pool)
                     progress.erase()
                     on_outcome(number, outcome)
                     done += calls[number][1]

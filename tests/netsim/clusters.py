@@ -45,14 +45,13 @@ exec "$@"
 
 
 def install_lucid(folder: Path, original: Path = ROOT) -> Path:
-    """Copy the simulator to a directory for PYTHONPATH. Hide matplotlib there, which takes longer than a short run."""
+    """Copy the simulator's code to a directory for PYTHONPATH."""
     paths = (path.relative_to(ROOT).parts for path in sources())
     for package in {Path(*parts[: 2 if parts[0] == "node" else 1]) for parts in paths}:
         shutil.copytree(original / package, folder / package)
     for path in (ROOT / "node").iterdir():
         if not (folder / "node" / path.name).exists():
             (folder / "node" / path.name).symlink_to(path)
-    (folder / "matplotlib.py").write_text("raise ModuleNotFoundError(__name__)\n")
     return folder
 
 

@@ -27,7 +27,6 @@ def format_lines(compared) -> list[str]:
 
 
 @pytest.mark.component
-@pytest.mark.usefixtures("without_matplotlib")
 def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", *WORDS, "--seed", "3", "--seeds", "3", "--jobs", "3", "--out", str(tmp_path), "--json"]) == 0
     together = json.loads(capsys.readouterr().out)
@@ -51,7 +50,6 @@ def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.Cap
 
 
 @pytest.mark.component
-@pytest.mark.usefixtures("without_matplotlib")
 def test_failing_seed_is_reported_with_its_replay_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     from tests.netsim.command_lines import CUT_OFF
 
@@ -66,7 +64,6 @@ def test_failing_seed_is_reported_with_its_replay_file(tmp_path: Path, capsys: p
 
 
 @pytest.mark.component
-@pytest.mark.usefixtures("without_matplotlib")
 @pytest.mark.real_start
 def test_ctrl_c_keeps_completed_seeds(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "netsim", "run", *WORDS, "--seeds", "40", "--jobs", "1"]

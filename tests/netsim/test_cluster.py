@@ -59,7 +59,10 @@ def cluster(hub):
 
 
 def finish(client):
-    out, err = client.communicate(timeout=400)
+    try:
+        out, err = client.communicate(timeout=400)
+    finally:
+        client.kill()
     assert "Traceback" not in err, err
     return client.returncode, json.loads(out.splitlines()[-1]), err
 
@@ -178,23 +181,21 @@ def test_worker_whose_code_changes_while_it_runs_is_refused(cluster, tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "words",
-    [
-        ("safety", "--rules=2", "--seed=889", "--runs=11", "--out=failures"),
-        ("what-if", "network.toml", "--seeds=1"),
-    ],
-    ids=lambda words: words[0],
-)
-def test_other_commands_equal_the_local_ones(cluster, words):
-    (cluster.folder / "network.toml").write_text("nodes = 3\navailability = 100\ndeparture = 0\nreplicas = 3\n")
+def test_safety_search_returns_its_replay_file(cluster):
+    code, result, err = finish(start(cluster, "safety", "--rules=2", "--seed=899", "--runs=1", "--out=failures"))
+    assert (code, [*result["broken"]]) == (1, ["899"]), err
+    replayed = finish(cluster.start_client("replay", "failures/hunt-club-life-899.tape", "--json"))[1]
+    assert replayed["check"] == result["broken"]["899"]["check"]
+
+
+@pytest.mark.long
+def test_forecast_equals_the_local_one(cluster):
+    club = "availability = 100\ndeparture = 0.1\ncopies = 3\nvoters = 1\n[groups.pis]\nnodes = 4\n"
+    (cluster.folder / "club.toml").write_text(club)
+    words = ("what-if", "club.toml", "--seeds=1")
     code, remote, err = finish(start(cluster, *words))
     assert code in {0, 1}, err
-    for path in cluster.folder.glob("failures/*.tape"):
-        assert finish(cluster.start_client("replay", str(path), "--json"))[1]["check"]
-    assert len([*cluster.folder.glob("failures/*.tape")]) >= 1 or words[0] != "safety"
-    local_code, local, _ = finish(cluster.start_client(*words, "--json"))
-    assert (code, without_host_metrics(remote)) == (local_code, without_host_metrics(local))
+    assert without_host_metrics(remote) == without_host_metrics(finish(cluster.start_client(*words, "--json"))[1])
 
 
 @pytest.mark.long

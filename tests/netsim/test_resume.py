@@ -4,7 +4,6 @@ import csv
 import json
 import os
 import signal
-import sys
 from functools import partial
 from pathlib import Path
 
@@ -24,10 +23,9 @@ from tests.netsim.network_files import network_file
 pytestmark = pytest.mark.component
 
 BEHAVIOUR = """
-import os, signal, sys
+import os, signal
 from pathlib import Path
 from netsim.rewards.strategies import Strategy
-sys.modules["matplotlib"] = None  # as `without_matplotlib` does, which would rule out the fork server
 
 class Denier(Strategy):
     def begin_epoch(self, epoch):
@@ -49,7 +47,6 @@ KILLED = "os.kill(os.getpid(), signal.SIGKILL)"
 def run(tmp_path, monkeypatch, capsys):
     """Run a batch into `out`. Return the exit code, the result, stderr and the directories of the seeds that ran."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setitem(sys.modules, "matplotlib", None)
     Path("mine.toml").write_text(REWARDS)
     Path("mine.py").write_text(BEHAVIOUR)
 
@@ -76,7 +73,7 @@ def test_killed_run_costs_only_itself_and_the_sweep_resumes(run):
     assert (code, result["verdict"], result["ok"]) == (3, "incomplete", False)
     assert ran == ["away-0/seed-1", "away-20/seed-1", "away-20/seed-2"]
     assert "away=0, seed 2 has no result: its process was killed, perhaps for lack of memory" in err
-    assert "away=10, seed 1 has no result: mine.py, line 14: ValueError: a;=1+1" in err
+    assert "away=10, seed 1 has no result: mine.py, line 13: ValueError: a;=1+1" in err
     assert [(one["settings"]["away"], one["seed"]) for one in result["failed_runs"]] == [(0, 2), (10, 1), (10, 2)]
     assert json.loads(Path("out/sweep.json").read_text()) == result
     assert Path("out/report.html").read_text().count("has no result") == 3
