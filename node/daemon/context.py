@@ -138,7 +138,7 @@ class DaemonContext:
     def expected_traffic(self, stored: int) -> tuple[int, int]:
         """Return the monthly bytes in this network with `stored` bytes of replicas: in all, and without new ones."""
         nodes = max(NODES_MIN, len(self.peer.logs.directory.authors))
-        return monthly_bytes(self.peer.limits.replicate, nodes, stored)
+        return monthly_bytes(self.peer.limits.replicate, nodes, stored, self.peer.replicate.inventory.totals.owned)
 
     def _peer(self, rows: Rows) -> Peer:
         """Create the peer state machine. Its callbacks refer to components that are created after it."""

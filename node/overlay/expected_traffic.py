@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from consensus.encoding import encode
 from consensus.ids import Digest
 from consensus.merkle import SEGMENT
-from consensus.params import WITNESSES
+from consensus.params import MAINNET, WITNESSES
 from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX, Segment, segment_count
 from node.overlay.consensus import witness_frames as witness
 from node.overlay.replica_protocol import replica_frames
@@ -34,6 +34,8 @@ PEER_BYTES: Final = 28_000_000
 """A month of blocks, votes and keep-alives for each peer in a small network (`./lucid bench club`)."""
 RELAYED_BYTES: Final = 2_000_000
 """An estimate of what each other member's votes and reports add to PEER_BYTES."""
+EPOCH_WEIGHT: Final = 3.5
+"""An epoch's votes and reports, in blocks. The figures above are for mainnet's timing, and grow with faster ones."""
 NODES_MIN: Final = 2
 """The smallest network to estimate for, since a node that is alone receives no replicas."""
 _DIGEST: Final = Digest(bytes(32))
@@ -102,15 +104,21 @@ def audit_traffic(
     )
 
 
-def monthly_bytes(limits: ReplicateLimits, nodes: int, stored: int) -> tuple[int, int]:
+def monthly_bytes(limits: ReplicateLimits, nodes: int, stored: int, owned: int = 0) -> tuple[int, int]:
     """Return the bytes that a node which stores `stored` bytes sends and receives in a month, both directions together.
 
     The first number is the total, and the second the part that remains if the node accepts no further replicas.
+    `owned` is the number of its own chunks, whose holders it checks too.
     """
     epochs = MONTH_MS / limits.epoch_ms
     replicas = -(-stored // CHUNK_BYTES)
     peers = max(0, nodes - 1)
-    other = min(OTHER_BYTES, peers * (PEER_BYTES + peers * RELAYED_BYTES))
-    steady = sum(audit_traffic(limits, nodes, replicas, 0)) * epochs + other
+    mainnet_epochs = MONTH_MS / (MAINNET.slot_ms * MAINNET.hour_slots)
+    pace = epochs * (limits.hour_slots + EPOCH_WEIGHT) / (mainnet_epochs * (MAINNET.hour_slots + EPOCH_WEIGHT))
+    other = pace * min(OTHER_BYTES, peers * (PEER_BYTES + peers * RELAYED_BYTES))
+    held, checked = (audit_traffic(limits, nodes, count, 0) for count in (replicas, replicas + owned))
+    # The responses about its own chunks are only received, so they count half.
+    other += (checked.challenges + checked.downloads - held.challenges - held.downloads) * epochs / 2
+    steady = sum(held) * epochs + other
     audits = sum(audit_traffic(limits, nodes, replicas, TURNOVER * replicas / epochs)) * epochs
     return round(2 * (audits + other + TURNOVER * stored)), round(2 * steady)

@@ -41,3 +41,10 @@ def test_estimate_encodes_its_sample_frames_once(monkeypatch: pytest.MonkeyPatch
 def test_estimate_for_an_idle_club_matches_the_measurement() -> None:
     total, steady = monthly_bytes(ReplicateLimits(), 3, 0)
     assert 12 * total == 12 * steady == pytest.approx(2 * 655e6, rel=0.25)  # docs/performance.md
+
+
+def test_estimate_for_a_devnet_follows_its_timing_and_the_nodes_own_chunks() -> None:
+    limits = ReplicateLimits(epoch_ms=20_000, hour_slots=4)
+    # Measured on a devnet of three: idle, and on a node that stores nothing and has recorded 300 kB.
+    assert monthly_bytes(limits, 3, 0)[0] == pytest.approx(4.4e9, rel=0.25)
+    assert 62e9 < monthly_bytes(limits, 3, 0, owned=2)[0] < 2.5 * 62e9
