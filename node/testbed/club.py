@@ -24,7 +24,8 @@ from node.network_spec.network_file import Carrier
 from node.runtime.nursery import run_concurrently
 from node.sessions.calls import ANCHORS
 from node.testbed.cli_runner import ask_in_thread, run_command
-from node.testbed.devnet import Devnet, DevNode, free_port, private_torrc, run_daemon
+from node.testbed.devnet import Devnet, DevNode, private_torrc, run_daemon
+from node.testbed.services import enable_services, free_port
 from node.text.console import Console, clock
 
 NAMES: Final = ("alice", "bob", "carol", "dave")
@@ -36,12 +37,15 @@ POLL_S: Final = 1
 class Club:
     """The demonstration's nodes and steps. `shown` collects its results."""
 
-    def __init__(self, folder: Path, carrier: Carrier, torrc: str, daemons: AsyncExitStack, console: Console) -> None:
+    def __init__(
+        self, folder: Path, carrier: Carrier, torrc: str, daemons: AsyncExitStack, console: Console, has_services: bool
+    ) -> None:
         self._folder = folder
         self._carrier = carrier
         self._torrc = torrc
         self._daemons = daemons
         self._console = console
+        self._has_services = has_services
         self._began = time.monotonic()
         self._ids: dict[str, str] = {}
         self.running: dict[str, DevNode] = {}
@@ -189,6 +193,8 @@ class Club:
 
     async def _start(self, name: str) -> None:
         home = self._home(name)
+        if self._has_services:
+            enable_services([home])
         daemon = await self._daemons.enter_async_context(run_daemon(home))
         self.running[name] = DevNode(NAMES.index(name), home, NodeId(bytes.fromhex(self._ids[name])), daemon)
 
@@ -215,13 +221,15 @@ class Club:
 
 
 @asynccontextmanager
-async def club(folder: Path, carrier: Carrier, console: Console) -> AsyncIterator[tuple[Devnet, dict[str, object]]]:
+async def club(
+    folder: Path, carrier: Carrier, console: Console, *, has_services: bool = False
+) -> AsyncIterator[tuple[Devnet, dict[str, object]]]:
     """Run the demonstration, then yield the remaining nodes and its results. Raises UsageError or UnavailableError."""
     folder.mkdir(parents=True, exist_ok=True)
     if any(folder.iterdir()):
         raise UsageError(f"{folder} is not empty, and --club starts a new network: choose another directory with --dir")
     async with private_torrc(folder, carrier) as torrc, AsyncExitStack() as daemons:
-        members = Club(folder, carrier, torrc, daemons, console)
+        members = Club(folder, carrier, torrc, daemons, console, has_services)
         try:
             await members.demonstrate()
             yield Devnet(folder, list(members.running.values()), daemons), members.shown

@@ -3,20 +3,20 @@
     DIR/0 … DIR/N−1      data directories, with unencrypted keys
     DIR/devnet.network   the network file; node 0 is its author and bootstrap node
     DIR/tor              the private Tor network, with --transport tor
+    DIR/N.token          the API token for node N's metrics, with --services
+    DIR/cuts.json        the timetable of a trial's partitions (node/testbed/partition)
 
 Every process dies with this one, however it ends. The devnet creates and starts nodes as users do, and knows nothing of
 the daemon's internals.
 """
 
 import signal
-import socket
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from random import SystemRandom
-from typing import Final
+from typing import Any, Final
 
 import trio
 
@@ -43,6 +43,8 @@ from node.network_spec.network_file import (
 )
 from node.network_spec.parameters import DEFAULT_RULES, timing_of
 from node.network_spec.storage_terms import NO_CHOICE, first_storage
+from node.testbed.partition import PlannedCut, write_timetable
+from node.testbed.services import address_lines, enable_services, free_port, open_services
 from node.testbed.tor_network import NoTorNetworkError, tor_network
 from node.transport.setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
@@ -56,8 +58,6 @@ NETWORK_FILE: Final = "devnet.network"
 START_S: Final = {Carrier.LOOPBACK: 10, Carrier.TOR: 90}
 START_NODE_S: Final = 5
 """The time that daemons get to start and connect before slot 0 of a measurement: by transport, and for each node."""
-FOUNDER_PORTS: Final = range(10_100, 11_000)
-"""The ports for the founder. They are below the ephemeral range, so no outgoing connection takes one first."""
 ENOUGH: Final = 3
 """The number of peers at which a node counts as connected; in a smaller network, all other nodes."""
 POLL_S: Final = 0.5
@@ -78,10 +78,12 @@ class DevNode:
 class Devnet:
     """A running devnet. `said` holds each node's latest status."""
 
-    def __init__(self, folder: Path, nodes: list[DevNode], daemons: AsyncExitStack) -> None:
+    def __init__(self, folder: Path, nodes: list[DevNode], daemons: AsyncExitStack, cuts: Path | None = None) -> None:
         self.folder = folder
         self.nodes = nodes
         self._daemons = daemons
+        self._cuts = cuts
+        self._addresses: dict[int, dict[str, Any]] = {}
         self.paused = set[int]()
         """The nodes that were killed or frozen on purpose."""
         self.began = time.monotonic()
@@ -108,8 +110,23 @@ class Devnet:
     async def restart(self, number: int) -> None:
         """Start the daemon of a killed node again."""
         node = self.nodes[number]
-        self.nodes[number] = replace(node, running=await self._daemons.enter_async_context(run_daemon(node.home)))
+        running = await self._daemons.enter_async_context(run_daemon(node.home, cuts=self._cuts))
+        self.nodes[number] = replace(node, running=running)
         self.paused.discard(number)
+
+    def publish_addresses(self) -> list[str]:
+        """Create the sign-in links, add the nodes' addresses to `status`, and return the lines that list them."""
+        lines = []
+        for node in self.nodes:
+            if (status := self.said.get(node.number)) is not None:
+                addresses = self._addresses[node.number] = open_services(node.home, status)
+                lines += [f"Node {node.node.hex()[:8]} in {node.home.path}", *address_lines(addresses)]
+        return lines
+
+    @property
+    def is_up(self) -> bool:
+        """Whether every node that should be running answered the last query."""
+        return all(node.number in self.said or node.number in self.paused for node in self.nodes)
 
     def _is_connected(self) -> bool:
         count = len(self.nodes)
@@ -127,6 +144,7 @@ class Devnet:
                 "node": node.node,
                 "pid": node.running.pid,
                 **self._of(node),
+                **self._addresses.get(node.number, {}),
             }
             for node in self.nodes
         ]
@@ -176,11 +194,14 @@ async def devnet(
     *,
     like: NetworkTerms | None = None,
     is_measured: bool = False,
+    has_services: bool = False,
+    cuts: Sequence[PlannedCut] = (),
 ) -> AsyncIterator[Devnet]:
     """Run the devnet in a directory, creating it if necessary. Raises UsageError or UnavailableError.
 
     `like` is a network whose parameters and rules it takes. In such a devnet all nodes vote, as in a simulation. A
-    measured devnet must be new, and its slot 0 waits for the daemons to start.
+    measured devnet must be new, and its slot 0 waits for the daemons to start. `has_services` turns on JSON-RPC and
+    the web UI.
     """
     if not 2 <= nodes <= NODES_MAX:
         raise UsageError(f"a devnet needs 2 to {NODES_MAX} nodes, not {nodes}")
@@ -188,6 +209,8 @@ async def devnet(
         raise UsageError(f"the parameters of {like.genesis.name} cannot run a chain: {problem}")
     if is_measured and (folder / NETWORK_FILE).exists():
         raise UsageError(f"{folder} holds a devnet, but a measurement starts at slot 0: choose another --dir")
+    if cuts and carrier is not Carrier.LOOPBACK:
+        raise UsageError("a devnet cannot inject the fault cut over Tor: add --transport loopback")
     founders = nodes if like else 1
     lead_s = (START_S[carrier] + START_NODE_S * nodes) * is_measured
     folder.mkdir(parents=True, exist_ok=True)
@@ -195,12 +218,17 @@ async def devnet(
         torrc = await until.enter_async_context(private_torrc(folder, carrier))
         running = []
         created = create_nodes(folder, nodes, carrier, timing, torrc, founders, lead_s, like)
-        for number, (home, pair) in enumerate(created):
-            running.append(
-                DevNode(number, home, NodeId(pair.public), await until.enter_async_context(run_daemon(home)))
-            )
+        ids = [NodeId(pair.public) for _, pair in created]
+        if has_services:
+            enable_services([home for home, _ in created])
+        timetable = folder / "cuts.json" if cuts else None
+        if timetable is not None:
+            write_timetable(timetable, ids, load(folder / NETWORK_FILE)[1].genesis.created, cuts)
+        for number, (home, _) in enumerate(created):
+            daemon = await until.enter_async_context(run_daemon(home, cuts=timetable))
+            running.append(DevNode(number, home, ids[number], daemon))
         try:
-            yield Devnet(folder, running, until)
+            yield Devnet(folder, running, until, timetable)
         finally:
             for node in running:  # signal all of them before waiting for any
                 node.running.signal(signal.SIGTERM)
@@ -304,19 +332,11 @@ def _consensus_of(terms: NetworkTerms) -> tuple[object, ...]:
     return params_of(terms.genesis), terms.rules_2_era, terms.rules_3_era
 
 
-def free_port() -> int:
-    """Return a free port for a node with a fixed address. Raises UnavailableError if there is none."""
-    for port in SystemRandom().sample(FOUNDER_PORTS, len(FOUNDER_PORTS)):
-        with suppress(OSError), socket.socket() as probe:
-            probe.bind(("127.0.0.1", port))
-            return port
-    raise UnavailableError(f"ports {FOUNDER_PORTS[0]} to {FOUNDER_PORTS[-1]} are all in use: stop some other servers")
-
-
 @asynccontextmanager
-async def run_daemon(home: Home, *options: str) -> AsyncIterator[Child]:
-    """Run a node's daemon for the duration of the block, logging to its data directory."""
+async def run_daemon(home: Home, *options: str, cuts: Path | None = None) -> AsyncIterator[Child]:
+    """Run a node's daemon for the duration of the block, logging to its data directory. `cuts` is a timetable."""
     with home.log.open("ab") as log:
-        command = python_command("node", "run", "--home", home.path, *options)
+        words = ("node", "run", "--home") if cuts is None else ("node.testbed.partition", str(cuts))
+        command = python_command(*words, home.path, *options)
         async with child(command, stdout=log.fileno(), stderr=log.fileno(), ending=signal.SIGTERM) as running:
             yield running

@@ -56,7 +56,7 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, nursery.cancel_scope)
         console.say(f"Starting {nodes} nodes over {args.transport} in {folder} …")
-        async with devnet(folder, nodes, Carrier[args.transport.upper()], like=like) as net:
+        async with devnet(folder, nodes, Carrier[args.transport.upper()], like=like, has_services=args.services) as net:
             await _watch(net, console, once=args.once or args.drill)
             if args.drill:
                 with TemporaryDirectory(prefix="drill-") as directory:
@@ -80,9 +80,16 @@ async def _measure(args: argparse.Namespace, folder: Path, console: Console) -> 
     like = load(args.network)[1] if args.network else None
     result = None
     drawn = 0
+    is_announced = False
 
     def draw() -> None:
-        nonlocal drawn
+        nonlocal drawn, is_announced
+        if net.is_up and not is_announced:
+            is_announced = True
+            _announce(net, console, drawn)
+            drawn = 0
+            if args.services:  # a program needs the addresses while the nodes run
+                console.result(net.status())
         if console.is_live:
             drawn = console.redraw(net.screen(), drawn)
 
@@ -94,10 +101,14 @@ async def _measure(args: argparse.Namespace, folder: Path, console: Console) -> 
             plan = trial.TrialPlan(NODES if args.nodes is None else args.nodes, 60_000 * args.minutes)
         if like is not None:
             trial.check_duration(plan, params_of(like.genesis))
+        console.warn(*plan.warnings)
         console.say(
             f"Running {plan.nodes} nodes over {args.transport} for {plan.duration_ms // 60_000} min in {folder} …"
         )
-        async with devnet(folder, plan.nodes, Carrier[args.transport.upper()], like=like, is_measured=True) as net:
+        carrier = Carrier[args.transport.upper()]
+        async with devnet(
+            folder, plan.nodes, carrier, like=like, is_measured=True, has_services=args.services, cuts=plan.cuts
+        ) as net:
             result = await trial.DevnetTrial(net, load(folder / NETWORK_FILE)[1], plan).run(draw)
             console.say(*trial.describe(result))
             console.result({**net.status(), **result})
@@ -118,9 +129,11 @@ async def _run_club(args: argparse.Namespace, folder: Path, console: Console) ->
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, nursery.cancel_scope)
         console.say(f"Starting a club of three over {args.transport} in {folder}. This takes about ten minutes …")
-        async with club(folder, Carrier[args.transport.upper()], console) as (net, results):
+        async with club(folder, Carrier[args.transport.upper()], console, has_services=args.services) as (net, results):
             is_unfinished = False
-            await net.refresh()
+            while not net.is_up:
+                await net.refresh()
+            _announce(net, console)
             console.result({**net.status(), **results})
             if not args.once:
                 _advise(net, console)
@@ -144,6 +157,8 @@ async def _watch(net: Devnet, console: Console, *, once: bool, reported: bool = 
             drawn = console.redraw(net.screen(), drawn)
         if net.connected_s is not None and not reported:
             reported = True
+            _announce(net, console, drawn)
+            drawn = 0
             if once or not console.is_live:
                 console.say(f"All {len(net.nodes)} nodes are connected after {net.connected_s:.1f} s.")
             if once:
@@ -152,6 +167,14 @@ async def _watch(net: Devnet, console: Console, *, once: bool, reported: bool = 
                 _advise(net, console)
             console.result(net.status())
         await trio.sleep(POLL_S)
+
+
+def _announce(net: Devnet, console: Console, drawn: int = 0) -> None:
+    """Print the nodes' addresses in place of the `drawn` lines of the live table."""
+    if drawn:
+        console.redraw([""] * drawn, drawn)
+        console.redraw([], drawn)
+    console.say(*net.publish_addresses())
 
 
 def _advise(net: Devnet, console: Console) -> None:
@@ -180,6 +203,7 @@ def define_devnet(parser: CommandParser) -> None:
         "Starts several real daemons on this machine and runs until you press Ctrl-C.",
         examples=[
             "lucid-node devnet --nodes 3 --transport loopback",
+            "lucid-node devnet --nodes 2 --services",
             "lucid-node devnet --network testnet.network --faults mine.toml",
         ],
     )
@@ -190,6 +214,11 @@ def define_devnet(parser: CommandParser) -> None:
         choices=("tor", "loopback"),
         default="tor",
         help="connect the nodes through a private Tor network or directly (default: tor)",
+    )
+    parser.add_argument(
+        "--services",
+        action="store_true",
+        help="serve JSON-RPC, the web UI and metrics for each node on 127.0.0.1, and print their addresses",
     )
     parser.add_argument(
         "--network",

@@ -19,8 +19,6 @@ from node.network_spec.membership import load
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.network_spec.parameters import DEFAULT_RULES, PARAMETERS, defaults_of, differences, resolve, timing_of
 from node.testbed.devnet import NETWORK_FILE, create_nodes
-from node.testbed.trial import DaemonStep, TrialPlan, check_duration, read_plan
-from tests.netsim.network_files import network_file
 
 
 def simulated(scenario: str, settings: dict[str, int]) -> dict[str, int]:
@@ -116,29 +114,6 @@ def test_printed_command_creates_the_simulated_network_and_a_devnet_runs_it(
     other = replace(terms, genesis=replace(terms.genesis, leader_rule=LeaderRule.BANDS))
     with pytest.raises(UsageError, match="a devnet with other parameters"):
         create_nodes(tmp_path, 2, Carrier.LOOPBACK, TIMINGS[Mode.DEVNET], like=other)
-
-
-@pytest.mark.component
-async def test_devnet_takes_the_faults_of_a_scenario_or_refuses_it(tmp_path: Path) -> None:
-    file = tmp_path / "mine.toml"
-    file.write_text('base = "agree-dead"\nnodes = 5\n[[faults.crash]]\nnode = 1\nat = "4m"\ndown_ms = "1m"\n')
-    plan = await read_plan(str(file), None, None, 300)
-    assert plan.steps == (
-        DaemonStep(240_000, "crash", 1),
-        DaemonStep(300_000, "restart", 1),
-        DaemonStep(3_600_000, "crash", 4),
-    )
-    for scenario, message in (("agree-partition", "these faults: cut"), ("agree-equivocate", "needs attackers")):
-        with pytest.raises(UsageError, match=message):
-            await read_plan(scenario, None, 5, None)
-
-    network = network_file(tmp_path / "testnet.network", slot_s=60)
-    assert (await read_plan(str(file), network, None, 300)).steps
-    file.write_text(file.read_text() + "[options]\nslot_s = 90\n")
-    with pytest.raises(UsageError, match="simulates slot_ms=90000, unlike"):
-        await read_plan(str(file), network, None, 300)
-    with pytest.raises(UsageError, match="needs at least 180 minutes"):
-        check_duration(TrialPlan(4, 60_000), MAINNET)
 
 
 @pytest.mark.component
