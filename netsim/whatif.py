@@ -23,6 +23,9 @@ from netsim.runs.single import seed_task
 from netsim.runs.tasks import Task, run_tasks
 from node.exits import UnavailableError
 
+SEEDS: Final = 4
+CLUB_SEEDS: Final = 2
+"""A club's answer follows mostly from its hours, which are the same with every seed."""
 COSTS: Final = {"durability": 20, "consensus": 4, "overlay": 2, "credits": 2, "copies": 3, "voters": 1}
 """The relative CPU time of each part's runs, for the progress display."""
 
@@ -42,7 +45,7 @@ def example() -> str:
 
 def forecast(
     described: NetworkDescription | ClubDescription,
-    seeds: int,
+    seeds: int | None,
     workers: Workers,
     out: Path | None,
     *,
@@ -53,9 +56,9 @@ def forecast(
     Runs that `out` already has are used again. Raise UnavailableError if a run has no result.
     """
     if isinstance(described, ClubDescription):
-        made = _compare_choices(described, range(1, seeds + 1), workers, out)
+        made = _compare_choices(described, range(1, (seeds or CLUB_SEEDS) + 1), workers, out)
     else:
-        made = _estimate(described, range(1, seeds + 1), workers, out, whole=whole)
+        made = _estimate(described, range(1, (seeds or SEEDS) + 1), workers, out, whole=whole)
     if out is None:
         return made
     return made._replace(lines=[*made.lines, f"  report: {report.write(out, made.numbers, made.page)}"])
