@@ -18,9 +18,6 @@ def without_png(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.Mo
     monkeypatch.setitem(sys.modules, "PIL", None)
 
 
-without_matplotlib = without_png
-
-
 @pytest.fixture(autouse=True)
 def without_progress_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a run in this process from printing its progress, however long a busy machine takes."""
