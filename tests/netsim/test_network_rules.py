@@ -77,7 +77,7 @@ def test_network_file_configures_simulation(tmp_path: Path, capsys: pytest.Captu
 
 @pytest.mark.component
 @pytest.mark.parametrize(("rules", "adoption_era", "code"), [(1, 0, BROKE), (2, 0, HELD), (1, 1, HELD)])
-@pytest.mark.usefixtures("without_matplotlib")
+@pytest.mark.usefixtures("without_png")
 def test_network_file_selects_the_rules(rules: int, adoption_era: int, code: int, tmp_path: Path) -> None:
     file = network_file(tmp_path / "ours.network", slot_s=120, rules=rules, adoption_era=adoption_era)
     words = ["run", "club-founder-leaves", "--minutes", "120", "--network", str(file), "--out", str(tmp_path / "out")]
