@@ -116,7 +116,7 @@ def lognormal(median: int, sigma: int) -> tuple[int, ...]:
     with localcontext() as context:
         context.prec = 20
         exponents = (Decimal(f"{normal.inv_cdf((i + 0.5) / size):.9f}") * sigma / 1000 for i in range(size))
-        return tuple(_rounded(median, math.exp(min(exponent, 99)), exponent.exp) for exponent in exponents)
+        return tuple(_rounded(median, math.exp(min(float(exponent), 99)), exponent.exp) for exponent in exponents)
 
 
 @lru_cache(maxsize=32)
