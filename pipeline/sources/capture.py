@@ -272,7 +272,8 @@ async def capture(
         sent = outlet.sent
         async with feed(shown.portal) as fds:
             message = await _run(command, fds, outlet, stop, steered, bounds, on_start)
-        if message != outlet.detail:
+        is_explained = stop.is_set() and outlet.reason is not None  # how the process then ended did not cause that gap
+        if message != outlet.detail and not is_explained:
             outlet.start_gap(message, away=outlet.away)
         outlet.set_rate(fps, "")
         if stop.is_set():

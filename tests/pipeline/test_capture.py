@@ -182,6 +182,11 @@ until_stopped()
     assert summarise(pieces) == [b"head0picture1", silent, b"head1picture1"]
 
 
+async def test_open_gap_keeps_its_reason_if_the_process_is_slow_to_stop(fake: Fake) -> None:
+    fake("out(head, picture(1), lost('its server has gone')); signal.pause()")
+    assert summarise(await record(1)) == [b"head0picture1", NO_SCREEN]
+
+
 async def test_display_that_hangs_for_longer_than_a_process_may_fail_is_one_gap(fake: Fake) -> None:
     fake("""
 if run != 1:
