@@ -94,7 +94,10 @@ def _copies_section(forecast: Row) -> _Section:
         )
         for row in forecast["copies"]
     ]
-    notes = [*_shortfalls(forecast, "copies")]
+    notes = [
+        *_shortfalls(forecast, "copies"),
+        "the loss assumes honest members and few coincidences, so keep a backup as well",
+    ]
     if _best(forecast, "copies")["unfetchable_hours"]:
         notes.append("copies are placed at random, and a recording waits while all holders of any one chunk are off")
     source = "Simulated. The loss, and the lines' part of the repair time, are calculated."
@@ -145,7 +148,7 @@ def format_summary(forecast: Row) -> list[str]:
 
 def _bars(rows: Sequence[Row], subject: str, unit: str, value: Callable[[Row], float]) -> tuple[Panel]:
     points = [(float(at), value(row)) for at, row in enumerate(rows)]
-    series = Series("", "bars", points, tuple(format_number(height) for _, height in points))
+    series = Series("", "bars", points, tuple(f"{height:,.{1 if height < 100 else 0}f}" for _, height in points))
     return (Panel(Axis(subject, names=tuple(str(row[subject]) for row in rows)), Axis(unit, 0), (series,)),)
 
 

@@ -21,7 +21,8 @@ from netsim.forecast.estimates import lost_by_formula
 from netsim.forecast.groups import read
 from netsim.forecast.parts import WHOLE, Part, deviations, parts
 from netsim.replicas.loss import YEAR_MS
-from netsim.replicas.population import lifetime_ms
+from netsim.replicas.loss_estimate import REPAIRS_NEEDED
+from netsim.replicas.population import DAY_MS, lifetime_ms
 from netsim.results.significance import estimate
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from netsim.whatif import example
@@ -238,3 +239,13 @@ def test_description_accepts_the_names_of_the_durability_options(tmp_path: Path)
     network = read(file)
     assert network.storage == {"copies": 4}
     assert (network.departure, network.replace_days, network.disk_failure) == (1.5, 9, 7)
+
+
+def test_frequent_outages_are_simulated_only_until_there_are_enough_repairs() -> None:
+    def chunk_days(**changes: float) -> int:
+        words = parts(NetworkDescription(nodes=12, **changes), whole=False)[0].words
+        return int(words[4]) // (24 * 60) * int(dict(word.split("=") for word in words[6::2])["chunks"])
+
+    assert chunk_days() == chunk_days(availability=66, departure=1.8) == 9_000
+    assert chunk_days(availability=66) < 1_000
+    assert chunk_days(availability=66) * 5 * DAY_MS / lifetime_ms(20) >= REPAIRS_NEEDED
