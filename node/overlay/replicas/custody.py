@@ -65,8 +65,8 @@ class HolderState:
         """The start of our uninterrupted monitoring of it."""
         self.passed = now
         self.misses = 0
-        self.silent: Millis | None = now
-        """When its current run of missed challenges began, or None if it has passed since."""
+        self.silent: Millis | None = None
+        """When its current run of missed challenges began, or None if it has missed none since it last passed."""
         self.recall = not live
         """Whether to challenge it in the next round, because it is new or back, or we want to rely on it."""
         self.judged = True

@@ -78,7 +78,7 @@ def test_silence_of_storage_node_is_remembered_across_restart() -> None:
     again = [read_row(row, NETWORK).restore(OWNER, later).holders[one] for one in list(kept.holders)[:2]]
     assert [(one.passed, one.silent, one.misses, one.watched) for one in again] == [
         (100, 200, 1, later),
-        (later, later, 0, later),
+        (later, None, 0, later),
     ]
     assert live_holders(row) == len(kept.ring)
 

@@ -118,6 +118,17 @@ def test_members_that_sleep_eight_hours_at_different_times_are_never_given_up():
     assert [fact for fact in events(world, RepairStarted) if fact.old] == world.rejections() == []
 
 
+def test_night_asleep_is_no_day_of_silence_for_chunks_that_were_never_sampled():
+    world = Metered(5, 30, limits=replace(FAST, holder_segments=1))
+    world.restart(OWNER)
+    world.run(30)
+    sleeper = max(world.holders(world.chunks[0]))
+    world.kill(sleeper)
+    world.run(12)
+    assert any(not fact.passed for fact in world.sites[OWNER].events_of(Challenged))
+    assert events(world, RepairStarted) == []
+
+
 def test_departed_holder_is_replaced_for_chunks_that_were_never_sampled():
     world = Metered(5, 30, limits=replace(FAST, holder_segments=2))
     gone = min(world.holders(world.chunks[0]))
