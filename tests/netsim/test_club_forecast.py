@@ -1,0 +1,280 @@
+"""`what-if` for a club: its description, its calculations against its simulations, and its advice."""
+
+import json
+import re
+import shlex
+from dataclasses import replace
+from html import escape
+from math import comb
+from pathlib import Path
+from statistics import fmean
+from typing import NamedTuple
+
+import pytest
+
+from netsim import whatif
+from netsim.__main__ import main
+from netsim.catalogue import UnknownScenarioError
+from netsim.engine.world import EPOCH
+from netsim.forecast import choices, choices_report
+from netsim.forecast.club_runs import EPOCH_SLOTS, ClubStorage, choose_voters, count_quorum, simulate_finality
+from netsim.forecast.groups import DAY, EXAMPLE, MONTH_DAYS, ClubDescription, outages, read
+from netsim.replicas.population import DAY_MS
+from node.cli import parser
+from node.overlay.replica_protocol.host_messages import Fetch
+from tests.netsim.network_files import network_file
+from tests.system.manual import commands, matches
+
+MANUAL = (Path(__file__).parents[2] / "docs/reference/forecasts.md").read_text()
+CLUB = re.findall(r"```toml\n(.*?)```", MANUAL, re.DOTALL)[0]
+PUNCTUAL = CLUB.replace("availability = 99", "availability = 100")
+STRANGE_NAME = "<b>$(touch x) `id` & 'co'"
+
+
+@pytest.fixture
+def describe(tmp_path):
+    def write_and_read(text: str | bytes) -> ClubDescription:
+        (tmp_path / "club.toml").write_bytes(text if isinstance(text, bytes) else text.encode())
+        return read(tmp_path / "club.toml")
+
+    return write_and_read
+
+
+def test_club_of_the_manual_takes_ten_lines(describe) -> None:
+    club = describe(CLUB)
+    assert len([line for line in CLUB.splitlines() if line]) == 10
+    assert (club.network.nodes, club.voters, club.copies) == (12, (1, 2, 3, 4, 7), (3, 4, 5, 6, 7))
+    assert club.network.sessions == pytest.approx(10)
+    assert describe(CLUB.replace("\n", "\r\n").encode("utf-8-sig")) == describe(CLUB.encode("utf-16")) == club
+
+
+def test_example_shows_the_defaults_of_a_club(describe) -> None:
+    assert EXAMPLE in whatif.example()
+    lines = [line.removeprefix("# ") for line in EXAMPLE.splitlines()[2:]]
+    assert describe("\n".join(lines)) == describe("\n".join(lines[lines.index("[groups.pis]") :]))
+
+
+def test_choices_can_be_compared_without_groups(describe) -> None:
+    club = describe("nodes = 5\ncopies = [4, 3, 4]\nvoters = 3\n")
+    assert ([group.nodes for group in club.groups], club.voters, club.copies) == ([5], (3,), (3, 4))
+    assert not isinstance(describe("nodes = 5\ncopies = 4\n"), ClubDescription)
+
+
+@pytest.mark.parametrize(
+    ("hours", "zone", "online"),
+    [  # minutes from Thursday, 00:00 UTC
+        ("08:00-23:00", "Europe/Berlin", [(420 + day * DAY, 1320 + day * DAY) for day in range(7)]),
+        ("Thu 22:00-06:00", "UTC", [(1320, DAY + 360)]),
+        ("Fri 9am-5pm", "asia/kolkata", [(DAY + 210, DAY + 690)]),
+        ("Fri 09:00-17:00", "UTC+5:45", [(DAY + 195, DAY + 675)]),
+        ("Wed 20:00-21:00", "America/St_Johns", [(0, 30), (7 * DAY - 30, 7 * DAY)]),
+        ("Sat-Sun all day", "UTC", [(2 * DAY, 4 * DAY)]),
+    ],
+)
+def test_hours_are_in_the_zone_of_their_group(describe, hours, zone, online) -> None:
+    club = describe(f'availability = 100\n[groups.a]\nnodes = 2\nhours = "{hours}"\ntime_zone = "{zone}"\n')
+    assert [span.span() for span in re.finditer(b"\1+", club.schedule(0, 1, 7))] == online
+    assert club.cycle_days == (1 if len(online) == 7 else 7)
+
+
+def test_nights_coincide_and_random_outages_do_not(describe) -> None:
+    assert (
+        len({(crash.at, crash.down_ms) for crash in outages([describe(PUNCTUAL).schedule(n, 1, 1) for n in (2, 3)])})
+        == 2
+    )
+    club = describe("availability = 80\n[groups.a]\nnodes = 2\n")
+    first, second = (club.schedule(node, 1, 700) for node in (0, 1))
+    assert fmean(first) == pytest.approx(0.8, abs=0.02)
+    assert fmean(map(max, first, second)) == pytest.approx(0.96, abs=0.01)
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        (CLUB + "huors = 3", "group 'laptops': huors is unknown in a group: its keys are nodes"),
+        (CLUB + "kept_days = 3", "keys of the whole network go above the first group"),
+        (CLUB.replace("[groups.", "[group."), "group is unknown: the valid keys are"),
+        ('[[groups]]\nname = "pis"', "start each with a line such as [groups.laptops]"),
+        ("[groups]\nnodes = 3", "groups must be tables with names"),
+        (CLUB.replace("08:00-23:00", "08:00-25:00"), "hours: '08:00-25:00' is not a valid time range"),
+        (CLUB.replace("08:00-23:00", "9-5"), "could mean the day or the night"),
+        (CLUB.replace("08:00-23:00", "08:00-23:00 CET"), "a time zone goes into time_zone"),
+        (CLUB.replace('"08:00-23:00"', "16"), "write it like Mon-Fri 08:00-18:00"),
+        (CLUB.replace("08:00-23:00", ""), "hours is empty"),
+        (CLUB.replace("Berlin", "Berlni"), "is not a time zone: write one such as Europe/Berlin"),
+        (CLUB.replace("Europe/Berlin", "IST"), "is ambiguous"),
+        (CLUB + 'vote = "no"', "vote is 'no': must be true or false"),
+        (CLUB + "recorded_gb = nan", "recorded_gb is nan: must be a number"),
+        (CLUB.replace("laptops", '"a\\nb"'), "printable characters on one line"),
+        ("nodes = 11\n" + CLUB, "nodes is 11, but the groups have 12"),
+        ("copies = [2, 8]\n" + CLUB, "copies has 8: must be a whole number from 3 to 7"),
+        ("voters = []\n" + CLUB, "voters has []: must be a whole number"),
+        ("voters = 18\nnodes = 30", "voters has 18: must be a whole number from 1 to 17"),
+        ("voters = [3]\n" + CLUB + "vote = false", "2 nodes may vote, but 3 must"),
+        ("lost_ppm = -1\n" + CLUB, "lost_ppm is -1"),
+        ("[groups.a]", "2 to 100 nodes, not 1"),
+        ("nodes = 101\nvoters = 3", "nodes is 101: must be a whole number from 1 to 100"),
+        ("[groups.a]\nnodes = 100\n[groups.b]", "2 to 100 nodes, not 101"),
+        ("[groups.a]\nnodes = 3\ndisk_gb = 0", "no group offers disk space"),
+        ("[groups.a]\nnodes = 3\nrecorded_gb = 0", "no group records anything"),
+        ('network = "old.network"\n' + CLUB, "voters cannot be chosen under rules 1"),
+    ],
+)
+def test_mistake_is_named(describe, tmp_path, text, says) -> None:
+    network_file(tmp_path / "old.network")
+    with pytest.raises(UnknownScenarioError) as caught:
+        describe(text)
+    assert says in str(caught.value)
+
+
+def test_voters_are_chosen_for_their_hours_together(describe) -> None:
+    assert choose_voters(describe(CLUB), 3) == [0, 1, 2]
+    assert choose_voters(describe(CLUB.replace("nodes = 2", "nodes = 2\nvote = false")), 1) == [2]
+    shift = '[groups.{}]\nnodes = 3\nhours = "06:00-22:00"\ntime_zone = "UTC{:+}"\n'
+    around_the_world = describe("".join(shift.format(*zone) for zone in (("a", -8), ("b", 0), ("c", 8))))
+    assert choose_voters(around_the_world, 3) == [0, 3, 6]
+    assert count_quorum(around_the_world, [0, 3, 6]) == (1, 0)
+
+
+class Simulated(NamedTuple):
+    club: ClubDescription
+    finality: dict
+    storage: dict
+    placed_gb: list[float]
+    """What each node sent and received while the chunks were placed."""
+
+
+@pytest.fixture(scope="module")
+def simulated(tmp_path_factory) -> Simulated:
+    """The club without random outages, in which only the laptops record."""
+    file = tmp_path_factory.mktemp("club") / "club.toml"
+    file.write_text("voters = [1, 2, 3, 4]\ncopies = 3\n" + PUNCTUAL.replace("= 500", "= 500\nrecorded_gb = 0"))
+    club = read(file)
+    storage, placed_gb = ClubStorage(club, 3, 1), [0.0] * 12
+
+    def count(now: int, node: int, fact: Fetch) -> None:
+        for end in (node, storage._world.by_id[fact.peer].index):
+            placed_gb[end] += storage._chunk_gb * (now < EPOCH + 3 * DAY_MS)
+
+    storage._world.on_fact(Fetch, count)
+    finality = {str(voters): simulate_finality(club, choose_voters(club, voters), 1) for voters in club.voters}
+    return Simulated(club, finality, storage.run(), placed_gb)
+
+
+def compare(simulated: Simulated, club: ClubDescription | None = None, **changes) -> dict:
+    return choices.compare(club or simulated.club, [simulated.finality], [{"3": simulated.storage | changes}])
+
+
+def test_calculated_quorum_matches_the_simulated_stall(simulated) -> None:
+    forecast = compare(simulated)
+    assert forecast["ok"]
+    for row, asleep_h in zip(forecast["voters"], (0, 0, 0, 9), strict=True):
+        assert row["no_quorum_hours_a_week"] == pytest.approx(7 * asleep_h)
+        assert asleep_h + 1 < row["finality_hours"]["max"] <= asleep_h + 4
+    assert [bool(row["shortfalls"]) for row in forecast["voters"]] == [False, True, False, True]
+    assert forecast["best"]["voters"] == 3
+
+
+def test_recordings_wait_for_the_morning_if_the_holders_sleep_together(simulated) -> None:
+    club, _, run, _ = simulated
+    without_a_pi = comb(9, 3) / comb(11, 3)
+    assert run["chunk_unfetchable"] == pytest.approx(9 / 24 * without_a_pi, rel=0.35)
+    assert run["recording_unfetchable"] == pytest.approx(9 / 24, abs=0.01)
+    assert sum(run["held_gb"]) == pytest.approx(3 * sum(map(club.kept_gb, club.members)))
+    assert (sum(run["received_gb_a_day"]), run["unreplaced"]) == (0, 0), "a night is no reason for a repair"
+    assert 18 < run["repair_h"] < 48
+
+
+def test_calculated_traffic_matches_the_simulated_placement(simulated, monkeypatch) -> None:
+    monkeypatch.setattr(
+        choices, "monthly_bytes", lambda *_: (0, 0)
+    )  # the checks, which tests/system/test_traffic covers
+    club = replace(simulated.club, network=replace(simulated.club.network, departure=0, disk_failure=0))
+    calculated = [group["traffic_gb_a_month"] for group in compare(simulated, club)["copies"][0]["groups"]]
+    placed = [fmean(simulated.placed_gb[:2]), fmean(simulated.placed_gb[2:])]
+    assert calculated == pytest.approx([gb * MONTH_DAYS / club.network.kept_days for gb in placed], rel=0.02)
+
+
+def test_answer_says_why_no_choice_suffices(simulated) -> None:
+    pis, laptops = simulated.club.groups
+    modest = replace(simulated.club, lost_ppm=1_000)
+    assert choices_report.answer(compare(simulated, modest)) == "choose 3 voters (2 × pis, 1 × laptops) and 3 copies"
+    for club, changes, reason in (
+        (replace(modest, voters=(4,)), {}, "too many voters are asleep"),
+        (replace(modest, lost_ppm=1), {}, "the loss may exceed 1 per million"),
+        (replace(modest, unfetchable_hours=100), {}, "cannot be fetched for over 100 hours"),
+        (replace(modest, groups=(pis, replace(laptops, line_kb_s=5))), {}, "laptops need more than their line of 5"),
+        (modest, {"copies": [0, 2, 3]}, "the disks are too small"),
+        (modest, {"unreplaced": 5}, "not all replaced"),
+    ):
+        answer = choices_report.answer(compare(simulated, club, **changes))
+        assert answer.startswith("no choice suffices")
+        assert reason in answer
+
+
+@pytest.mark.long
+def test_disks_decide_where_copies_go(describe) -> None:
+    only_pis_store = PUNCTUAL.replace("= 500", "= 500\nrecorded_gb = 0").replace("disk_gb = 100", "disk_gb = 0")
+    run = ClubStorage(describe(only_pis_store), 3, 1).run()
+    assert (run["recording_unfetchable"], {*run["copies"]}, sum(run["held_gb"][2:])) == (0, {2}, 0)
+    run = ClubStorage(describe("availability = 100\nnodes = 4\ndisk_gb = 30\nvoters = 1"), 3, 1).run()
+    assert 25 < min(run["held_gb"]) <= max(run["held_gb"]) <= 30
+
+
+@pytest.mark.long
+def test_weekends_cause_repairs_and_surplus_copies(describe) -> None:
+    text = '[groups.on]\nnodes = 3\n[groups.office]\nnodes = 3\nhours = "Mon-Fri 09:00-17:00"\n'
+    run = ClubStorage(describe("availability = 100\n" + text), 3, 1).run()
+    assert fmean(run["copies"]) > 3.3
+
+
+@pytest.mark.component
+def test_edited_description_replaces_its_forecast(tmp_path, capsys) -> None:
+    file, out = tmp_path / "club.toml", tmp_path / "out"
+
+    def forecast(departure: int) -> dict:
+        file.write_text(f'departure = {departure}\nvoters = 1\n[groups."{STRANGE_NAME}"]\nnodes = 2\n')
+        assert main(["what-if", str(file), "--seeds", "1", "--out", str(out), "--json"]) == 0
+        printed = json.loads(capsys.readouterr().out)
+        assert json.loads((out / "what-if.json").read_text()) == printed
+        return printed
+
+    before, after = forecast(1), forecast(2)
+    assert (after["suffices"], after["copies"][0]["placed"]) == (False, 1)
+    assert after["copies"][0]["lost_ppm"] > 1.5 * before["copies"][0]["lost_ppm"]
+    page = (out / "report.html").read_text()
+    assert (STRANGE_NAME in page, escape(STRANGE_NAME) in page, page.count("<figure>")) == (False, True, 5)
+    assert not any("touch" in step["command"] for step in after["steps"])
+
+
+@pytest.mark.parametrize("head", ["", "slot_ms = 60500\n"])
+def test_printed_commands_parse(describe, head) -> None:
+    create, *steps = (step["command"] for step in choices.creation_steps(describe(head + CLUB), [0, 1, 2], 4))
+    assert "--copies 4 --replicas-gb 500" in create
+    assert steps == [
+        "lucid-node network invite",
+        "lucid-node network join $LINK --replicas-gb 500",
+        "lucid-node network join $LINK --replicas-gb 100",
+        "lucid-node network admit --no-vote $ID4 $ID5 $ID6 $ID7 $ID8 $ID9 $ID10 $ID11",  # 16 endorsements
+        "lucid-node network admit --no-vote $ID12",
+        "lucid-node network admit $ID2 $ID3",
+    ]
+    for command in (create, *steps):
+        parser().parse_args(shlex.split(re.sub(r"\$ID\d+", "ab" * 6, command), comments=True)[1:])
+
+
+@pytest.mark.long
+def test_fewer_slots_per_epoch_give_the_same_time_to_finality(describe) -> None:
+    club = describe(PUNCTUAL)
+    few, real = (simulate_finality(club, [0, 1, 2, 3], 1, slots)["waits_h"] for slots in (EPOCH_SLOTS, 30))
+    assert (fmean(few), max(few)) == pytest.approx((fmean(real), max(real)), abs=0.5)
+
+
+@pytest.mark.long
+def test_club_of_the_manual_gets_the_advice_of_the_manual(tmp_path, capsys, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("club.toml").write_text(CLUB)
+    assert main(["what-if", "club.toml", "--out", "forecast"]) == 0
+    printed = capsys.readouterr().out
+    assert printed.splitlines()[0] in MANUAL
+    assert matches(MANUAL[slice(*next(commands(MANUAL)).output)], printed)
