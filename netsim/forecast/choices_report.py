@@ -16,7 +16,7 @@ REMARKS: Final = (
 )
 
 
-class _Section(NamedTuple):
+class _TableSection(NamedTuple):
     """A table, the origin of its figures, and the sentences below it."""
 
     title: str
@@ -61,7 +61,7 @@ def _shortfalls(forecast: Row, subject: str) -> Iterator[str]:
         yield f"{subject} {', '.join(str(row[subject]) for row in rows if reason in row['shortfalls'])}: {reason}"
 
 
-def _voters_section(forecast: Row) -> _Section:
+def _voters_section(forecast: Row) -> _TableSection:
     head = ("voters", "", "from", "median", "95 %", "longest", "no quorum", "may fail")
     rows = [
         (
@@ -78,10 +78,10 @@ def _voters_section(forecast: Row) -> _Section:
     if forecast["best"]["voters"] == 1:
         notes.append("everyone must trust a single voter: store its key export on another machine")
     source = "Simulated. The last two columns are calculated from the voters' hours."
-    return _Section("Time to finality", source, SummaryTable([head, *rows], frozenset({1, 2})), notes)
+    return _TableSection("Time to finality", source, SummaryTable([head, *rows], frozenset({1, 2})), notes)
 
 
-def _copies_section(forecast: Row) -> _Section:
+def _copies_section(forecast: Row) -> _TableSection:
     head = ("copies", "", "placed", "cannot be fetched", "repair", "lost per million")
     rows = [
         (
@@ -101,10 +101,10 @@ def _copies_section(forecast: Row) -> _Section:
     if _best(forecast, "copies")["unfetchable_hours"]:
         notes.append("copies are placed at random, and a recording waits while all holders of any one chunk are off")
     source = "Simulated. The loss, and the lines' part of the repair time, are calculated."
-    return _Section("One-hour recordings", source, SummaryTable([head, *rows], frozenset({1})), notes)
+    return _TableSection("One-hour recordings", source, SummaryTable([head, *rows], frozenset({1})), notes)
 
 
-def _groups_section(forecast: Row) -> _Section:
+def _groups_section(forecast: Row) -> _TableSection:
     head = ("group", "online", "copies", "disk", "traffic in and out", "while online")
     rows = [
         (
@@ -127,10 +127,10 @@ def _groups_section(forecast: Row) -> _Section:
         ),
     ]
     source = "The disk is simulated. The traffic is calculated from it and from the simulated repairs."
-    return _Section("Each node's costs", source, SummaryTable([head, *rows], frozenset({0, 1})), notes)
+    return _TableSection("Each node's costs", source, SummaryTable([head, *rows], frozenset({0, 1})), notes)
 
 
-def _sections(forecast: Row) -> list[_Section]:
+def _sections(forecast: Row) -> list[_TableSection]:
     return [_voters_section(forecast), _copies_section(forecast), _groups_section(forecast)]
 
 
