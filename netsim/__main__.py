@@ -31,7 +31,7 @@ with permanent_imports():
     from netsim.results import batch, batch_comparison, comparison, page, sweep
     from netsim.results import comparison_page as beside
     from netsim.results.lines import format_with_table, lines_of
-    from netsim.results.live import Progress
+    from netsim.results.live import RunProgress
     from netsim.results.png import can_draw
     from netsim.results.run import RESULT
     from netsim.results.verdict import INCOMPLETE, INTERRUPTED, PHRASES, describe_evidence
@@ -326,7 +326,7 @@ def hunt(args: argparse.Namespace) -> int:
     out = Path(args.out)
     counts = Counter[str]()
     without_effect = []
-    progress = Progress()
+    progress = RunProgress()
     _writable(out)
 
     def report_result(prey: fuzz.FuzzResult) -> None:
@@ -410,7 +410,7 @@ def rehearse(args: argparse.Namespace) -> int:
     def show_progress(done: int, share: float) -> None:
         progress.report((done + share) / args.seeds, f"{done} of {args.seeds} rehearsals")
 
-    with Progress() as progress:
+    with RunProgress() as progress:
         for done, seed in enumerate(range(args.seed, args.seed + args.seeds)):
             outcome = rehearsal.rehearse(seed, args.nodes, args.minutes, partial(show_progress, done))
             broke |= bool(outcome.complaints)

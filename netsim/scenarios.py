@@ -111,7 +111,6 @@ def recipe(
 
     Raise UnknownScenarioError or InvalidPlanError for invalid input.
     """
-    kind = KINDS[scenario.kind]
     chosen = _choose_options(scenario, options)
     if not -(1 << 63) <= seed < 1 << 63:
         raise UnknownScenarioError(f"the seed must be a signed 64-bit integer, not {seed}")
@@ -133,19 +132,25 @@ def recipe(
     plan = Plan((*own.faults, *more.faults))
     if wrong := validate_plan(plan, nodes):
         raise InvalidPlanError("; ".join(wrong))
-    if any(isinstance(fault, OF_CHUNKS) and type(fault) not in kind.faults.values() for fault in plan.faults):
-        raise InvalidPlanError(
-            f"{scenario.name} does not simulate chunk disks: use disk faults with the durability scenario"
-        )
-    for event in map(type, plan.faults):
-        if event in OF_CONSENSUS and event not in kind.faults.values():
-            raise InvalidPlanError(
-                f"{scenario.name} does not simulate {EVIDENCE[event]}: use a consensus scenario as the base"
-            )
+    _check_kinds_of_faults(scenario, plan)
     stored = {key: format_option(value) if isinstance(value, float) else value for key, value in chosen.items()}
     built = Recipe(scenario.name, seed, nodes, length, tuple(sorted(stored.items())), plan)
     _check_late_faults(built)
     return built
+
+
+def _check_kinds_of_faults(scenario: Scenario, plan: Plan) -> None:
+    """Raise InvalidPlanError if the plan has a kind of fault that the scenario does not simulate."""
+    simulated = KINDS[scenario.kind].faults.values()
+    if any(isinstance(fault, OF_CHUNKS) and type(fault) not in simulated for fault in plan.faults):
+        raise InvalidPlanError(
+            f"{scenario.name} does not simulate chunk disks: use disk faults with the durability scenario"
+        )
+    for event in map(type, plan.faults):
+        if event in OF_CONSENSUS and event not in simulated:
+            raise InvalidPlanError(
+                f"{scenario.name} does not simulate {EVIDENCE[event]}: use a consensus scenario as the base"
+            )
 
 
 def describe_plan(what: Recipe) -> dict[str, Any]:

@@ -27,7 +27,7 @@ from netsim.replicas.durability import limits_of
 from netsim.replicas.leases import REPLICA_BYTES
 from netsim.replicas.loss import SESSION_CHUNKS
 from netsim.replicas.population import DAY_MS, Population
-from netsim.results.live import Progress
+from netsim.results.live import RunProgress
 from netsim.scenarios import recipe
 from node.overlay.replica_protocol.host_messages import Fetch, Untimely
 from node.overlay.replicas.custody import HOUR_MS
@@ -181,7 +181,7 @@ def simulate_choices(club: ClubDescription, subject: str, seed: int) -> dict[str
     """Return one seed's results for each number of "voters" or "copies". This is what a worker runs."""
     counts = club.voters if subject == "voters" else club.copies
     results = {}
-    with Progress(as_lines=True) as progress:
+    with RunProgress(as_lines=True) as progress:
         for done, count in enumerate(counts):
             progress.report(sum(counts[:done]) / sum(counts), f"{count} {subject}")
             if subject == "voters":

@@ -66,7 +66,7 @@ def format_duration(ms: int) -> str:
     return f"{minutes} m {seconds % 60} s" if minutes else f"{seconds} s"
 
 
-class Progress:
+class RunProgress:
     """The progress of one command, as a context manager.
 
     A terminal shows it in place, and a log gets a line now and then. With `as_lines` (`--progress`), only the
@@ -158,7 +158,7 @@ class KeyMetric(NamedTuple):
             detail = f"{times}  {events:,} events, {events / progress.elapsed_s:,.0f}/s"
             progress.report(played_ms / duration_ms, detail, self._sample(made, curve) if progress.is_live else "")
 
-        with Progress(as_lines=as_lines) as progress:
+        with RunProgress(as_lines=as_lines) as progress:
             world.every(max(1000, duration_ms // UPDATES), update)
             made.broken = judge(world, begun + duration_ms, made.checks)
 
@@ -173,5 +173,5 @@ class KeyMetric(NamedTuple):
 
 def play_rows(made: Any, _duration_ms: int, as_lines: bool) -> None:
     """Run the simulations of an economy scenario, one per result row, showing the number of slots completed."""
-    with Progress(as_lines=as_lines) as progress:
+    with RunProgress(as_lines=as_lines) as progress:
         made.play(lambda played, of: progress.report(played / of, f"{played:,} of {of:,} slots"))

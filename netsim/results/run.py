@@ -107,7 +107,7 @@ def table(path: Path, rows: Sequence[Mapping[str, Any]]) -> None:
     with path.open("w", newline="", encoding="utf-8") as out:
         if rows:
             names = [*rows[0]]
-            lines = (names, *([row.get(name) for name in names] for row in rows))
+            lines: list[Sequence[Any]] = [names, *([row.get(name) for name in names] for row in rows)]
             csv.writer(out).writerows(
                 [defuse_formulas(cell) if isinstance(cell, str) else cell for cell in line] for line in lines
             )

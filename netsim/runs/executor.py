@@ -15,7 +15,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple, Protocol
 
-from netsim.results.live import Progress
+from netsim.results.live import RunProgress
 from netsim.runs.child import POLL_S, ChildOutput, call_in_child
 from node.exits import UnavailableError
 from node.text.console import Console
@@ -122,7 +122,7 @@ def run_all(
         return future
 
     try:
-        with closing(_open_pool(workers)) as pool, Progress(as_lines=as_lines) as progress:
+        with closing(_open_pool(workers)) as pool, RunProgress(as_lines=as_lines) as progress:
             # Nothing else may keep a future, or Dask would compute it again when its worker leaves.
             pending = {number: submit(pool, number) for number in range(len(calls))}
             while pending:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from netsim.consensus.safety import run_clubs
 from netsim.engine.checks import Broken
 from netsim.fuzz import FuzzResult, save_failure
-from netsim.results.live import Progress
+from netsim.results.live import RunProgress
 from netsim.runs.executor import TaskFailure, TaskValue, Workers, run_all
 from netsim.scenario_kinds import build
 from node.text.console import Console
@@ -29,7 +29,7 @@ class ClubSettings:
     repairs: bool
 
 
-class SearchResults(NamedTuple):
+class SafetyResults(NamedTuple):
     """What a search has found so far."""
 
     finished: set[int]
@@ -39,9 +39,9 @@ class SearchResults(NamedTuple):
     happened: Counter[str]
 
 
-def search(seeds: range, settings: ClubSettings, workers: Workers, out: Path | None) -> SearchResults:
+def search(seeds: range, settings: ClubSettings, workers: Workers, out: Path | None) -> SafetyResults:
     """Simulate the club of each seed. Report each violation on stderr, and write its replay file to `out`."""
-    results = SearchResults(set(), {}, {}, Counter())
+    results = SafetyResults(set(), {}, {}, Counter())
     suspects: list[range] = []
 
     def keep(blocks: Sequence[range], number: int, outcome: TaskValue | TaskFailure) -> None:
@@ -84,7 +84,7 @@ def _run_block(
     seeds: range, settings: ClubSettings, *, has_replays: bool
 ) -> tuple[list[tuple[int, Broken | None, tuple[str, bytes] | None]], Counter[str]]:
     """Return the seed, the violation and the replay file of each club that fails, and the events of all clubs."""
-    progress = Progress(as_lines=True)
+    progress = RunProgress(as_lines=True)
 
     def report(result: FuzzResult) -> None:
         progress.report((seeds.index(result.world) + 1) / len(seeds), "")

@@ -10,6 +10,7 @@ directions, because only it knows its peer before the handshake.
 
 import json
 import math
+import runpy
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -20,7 +21,6 @@ from unittest.mock import patch
 import trio
 
 from consensus.ids import NodeId
-from node import cli
 from node.net.loopback import Loopback
 from node.net.swarm import PeerUnreachableError
 from node.transport.setup import PRIVATE
@@ -94,10 +94,11 @@ class _CutStream(trio.abc.Stream):
         await self._stream.aclose()
 
 
-def main(timetable: str, home: str) -> int:
+def main(timetable: str, home: str) -> None:
     """Run the daemon of a devnet's data directory, whose name is the node's number."""
+    sys.argv[1:] = ["run", "--home", home]
     with patch("node.transport.setup.Loopback", partial(CutLoopback, Path(timetable), int(Path(home).name))):
-        return cli.main(["run", "--home", home])
+        runpy.run_module("node", run_name="__main__")
 
 
 if __name__ == "__main__":

@@ -5,12 +5,12 @@ import signal
 import time
 from collections import Counter
 
-from netsim.results.live import Progress
+from netsim.results.live import RunProgress
 
 
 def half_done_until(path):
     """Report half of the work as done, and wait for a file. Return whether it appeared."""
-    Progress(as_lines=True).report(0.5, "")
+    RunProgress(as_lines=True).report(0.5, "")
     deadline = time.monotonic() + 120
     while not path.exists() and time.monotonic() < deadline:
         time.sleep(0.05)

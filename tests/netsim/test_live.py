@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from netsim.__main__ import main
 from netsim.engine.world import World
 from netsim.results import live
-from netsim.results.live import BARS, POINTS, Curve, Progress, format_duration
+from netsim.results.live import BARS, POINTS, Curve, RunProgress, format_duration
 from tests.netsim.command_lines import QUICK, ROOT, SHORT_EPOCHS
 
 
@@ -95,7 +95,7 @@ def clock(monkeypatch):
 
 
 def test_log_gets_a_line_every_half_minute_and_none_for_short_work(clock, capsys):
-    with Progress() as progress:
+    with RunProgress() as progress:
         for clock.now in range(1, 80):
             progress.report(clock.now / 200, f"{clock.now} of 200 clubs", "only for a terminal")
     assert capsys.readouterr() == (
@@ -105,7 +105,7 @@ def test_log_gets_a_line_every_half_minute_and_none_for_short_work(clock, capsys
 
 
 def test_requested_lines_hold_only_the_percentage(clock, capsys):
-    with Progress(as_lines=True) as progress:
+    with RunProgress(as_lines=True) as progress:
         for clock.now in (0, 0.5, 1):
             progress.report(clock.now / 4, "seeds")
     assert capsys.readouterr().err == "0.0 %\n25.0 %\n"

@@ -11,7 +11,7 @@ import pandas as pd
 import pytest
 
 from netsim.__main__ import main
-from netsim.results.live import Progress
+from netsim.results.live import RunProgress
 from netsim.results.run import table
 from netsim.runs import safety_search, tasks
 from netsim.runs.executor import TaskFailure, Workers, run_all
@@ -153,7 +153,7 @@ def test_progress_counts_running_calls_by_their_cost(tmp_path, monkeypatch):
         if share == 1 / 4 + 3 / 4 / 2:
             (tmp_path / "seen").touch()
 
-    monkeypatch.setattr(Progress, "report", report)
+    monkeypatch.setattr(RunProgress, "report", report)
     outcomes = {}
     calls = [(partial(signal.raise_signal, signal.SIGUSR1), 1), (partial(half_done_until, tmp_path / "seen"), 3)]
     assert run_all(calls, Workers(1), outcomes.__setitem__, str)

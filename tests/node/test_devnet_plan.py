@@ -2,6 +2,7 @@
 
 import json
 import signal
+import sys
 from dataclasses import asdict, replace
 from itertools import combinations
 from types import SimpleNamespace
@@ -242,6 +243,10 @@ def test_only_the_devnets_program_has_a_transport_with_cuts(clock, tmp_path, mon
         async with open_transport(home, home.config(), load(home.network)[1], None) as opened:
             return type(opened.transport)
 
-    monkeypatch.setattr(partition.cli, "main", lambda _words: trio.run(transport_type))
-    assert partition.main(str(tmp_path / "cuts.json"), str(home.path)) is CutLoopback
+    monkeypatch.setattr(sys, "argv", ["partition"])
+    monkeypatch.setattr(partition.runpy, "run_module", lambda *_, **__: sys.exit(trio.run(transport_type)))
+    with pytest.raises(SystemExit) as ended:
+        partition.main(str(tmp_path / "cuts.json"), str(home.path))
+    assert ended.value.code is CutLoopback
+    assert sys.argv[1:] == ["run", "--home", str(home.path)]
     assert trio.run(transport_type) is Loopback
