@@ -7,6 +7,7 @@ The modules of netsim.forecast do each step. This one runs them in order.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -65,11 +66,13 @@ def forecast(
 
 
 def _compare_choices(club: ClubDescription, seeds: range, workers: Workers, out: Path | None) -> Forecast:
+    # The targets only judge the runs, so that stored runs stay valid when a target is edited.
+    simulated = replace(club, finality_hours=0, unfetchable_hours=0, lost_ppm=0)
     tasks = {
         subject: [
             Task(
                 f"{subject}, seed {seed}",
-                partial(simulate_choices, club, subject, seed),
+                partial(simulate_choices, simulated, subject, seed),
                 out and folder(out / subject, seed),
                 COSTS[subject],
             )

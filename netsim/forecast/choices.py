@@ -102,7 +102,10 @@ def _judge_copies(club: ClubDescription, count: int, runs: Runs) -> dict[str, An
             f"a recording cannot be fetched for over {club.unfetchable_hours:g} hours a year",
         ),
         *(
-            (costs["kb_s"] > group.line_kb_s, f"{group.name} need more than their line of {group.line_kb_s:,} kB/s")
+            (
+                costs["kb_s"] > group.line_kb_s,
+                f"group {group.name} exceeds its line of {group.line_kb_s:,} kB/s",
+            )
             for group, costs in zip(club.groups, groups, strict=True)
         ),
     ]

@@ -10,6 +10,8 @@ from netsim.results.page import document, render_chart_grid, render_charts, rend
 from netsim.results.run import capitalise
 
 Row = Mapping[str, Any]
+NEAR: Final = 0.9
+"""The share of a limit above which the chance of a few seeds can decide whether it is met."""
 REMARKS: Final = (
     "$LINK is the invitation, and $ID2 the ID that the status command shows on node 2.",
     "For real use, give the network your own name and --mode mainnet.",
@@ -74,11 +76,21 @@ def _voters_section(forecast: Row) -> _TableSection:
         )
         for row in forecast["voters"]
     ]
-    notes = [*_shortfalls(forecast, "voters")]
+    notes = [
+        "may fail: the voters that can fail at the worst hour of the week, or - if there is no quorum then",
+        *_shortfalls(forecast, "voters"),
+    ]
+    target_h = forecast["targets"]["finality_hours"]
+    if NEAR * target_h < _best(forecast, "voters")["finality_hours"]["p95"] <= target_h:
+        notes.append(f"the chosen voters are close to the target of {target_h:g} hours: check with more --seeds")
     if forecast["best"]["voters"] == 1:
         notes.append("everyone must trust a single voter: store its key export on another machine")
     source = "Simulated. The last two columns are calculated from the voters' hours."
     return _TableSection("Time to finality", source, SummaryTable([head, *rows], frozenset({1, 2})), notes)
+
+
+def _format_loss(ppm: float) -> str:
+    return "under 0.001" if 0 < ppm < 0.001 else format_number(ppm)
 
 
 def _copies_section(forecast: Row) -> _TableSection:
@@ -90,14 +102,18 @@ def _copies_section(forecast: Row) -> _TableSection:
             f"{row['placed']:.1f}",
             f"{row['unfetchable_hours']:,.0f} h a year" if row["unfetchable_hours"] else "not seen",
             f"{row['repair_hours']:.0f} h",
-            f"{format_number(row['lost_ppm'])} a year",
+            f"{_format_loss(row['lost_ppm'])} a year",
         )
         for row in forecast["copies"]
     ]
     notes = [
         *_shortfalls(forecast, "copies"),
         "the loss assumes honest members and few coincidences, so keep a backup as well",
+        "repairs and traffic come from one departure and a few chunks per seed, so they vary by chance",
     ]
+    holders = sum(group["nodes"] for group in forecast["groups"] if group["disk_gb"])
+    if crowded := [str(row["copies"]) for row in forecast["copies"] if row["copies"] >= holders - 1]:
+        notes.append(f"copies {', '.join(crowded)}: every member holds a copy, so a repair waits for a new member")
     if _best(forecast, "copies")["unfetchable_hours"]:
         notes.append("copies are placed at random, and a recording waits while all holders of any one chunk are off")
     source = "Simulated. The loss, and the lines' part of the repair time, are calculated."
@@ -119,11 +135,17 @@ def _groups_section(forecast: Row) -> _TableSection:
         for row in forecast["copies"]
     ]
     network = forecast["network"]
+    replaced = f"after {network['replace_days']:g} days" if network["replace_days"] else "at once"
     notes = [
+        *(
+            f"group {group['name']} needs nearly all of its line of {group['line_kb_s']:,} kB/s"
+            for group, costs in zip(forecast["groups"], _best(forecast, "copies")["groups"], strict=True)
+            if NEAR * group["line_kb_s"] < costs["kb_s"] <= group["line_kb_s"]
+        ),
         f"each node also stores the chain, which grows by {format_number(forecast['chain_gb_a_year'])} GB a year",
         (
             f"recordings are kept for {network['kept_days']} days, and {network['departure']:g} % of the members leave "
-            f"each month and are replaced after {network['replace_days']:g} days"
+            f"each month and are replaced {replaced}"
         ),
     ]
     source = "The disk is simulated. The traffic is calculated from it and from the simulated repairs."
@@ -185,7 +207,7 @@ def _figures(forecast: Row) -> list[Figure]:
         Figure(
             "loss",
             "Lost recordings, by formula",
-            f"{chosen}, {format_number(copies['lost_ppm'])} recordings in a million are lost each year",
+            f"{chosen}, {_format_loss(copies['lost_ppm'])} recordings in a million are lost each year",
             (Panel(Axis("copies"), Axis("per million and year", is_log=True), (losses,), empty="nothing fails"),),
         ),
         Figure(

@@ -5,7 +5,7 @@ import re
 import shlex
 from dataclasses import replace
 from html import escape
-from math import comb
+from math import ceil, comb
 from pathlib import Path
 from statistics import fmean
 from typing import NamedTuple
@@ -195,6 +195,17 @@ def test_calculated_traffic_matches_the_simulated_placement(simulated, monkeypat
     assert calculated == pytest.approx([gb * MONTH_DAYS / club.network.kept_days for gb in placed], rel=0.02)
 
 
+def test_choice_near_a_limit_is_pointed_out(simulated) -> None:
+    roomy = compare(simulated)
+    pis, laptops = simulated.club.groups
+    needed_h = next(row["finality_hours"]["p95"] for row in roomy["voters"] if row["voters"] == roomy["best"]["voters"])
+    line_kb_s = ceil(roomy["copies"][0]["groups"][1]["kb_s"])
+    groups = (pis, replace(laptops, line_kb_s=line_kb_s))
+    tight = compare(simulated, replace(simulated.club, finality_hours=1.05 * needed_h, groups=groups))
+    for note in ("close to the target", "laptops needs nearly all of its line"):
+        assert [note in "\n".join(choices_report.format_summary(one)) for one in (roomy, tight)] == [False, True]
+
+
 def test_answer_says_why_no_choice_suffices(simulated) -> None:
     pis, laptops = simulated.club.groups
     modest = replace(simulated.club, lost_ppm=1_000)
@@ -203,7 +214,7 @@ def test_answer_says_why_no_choice_suffices(simulated) -> None:
         (replace(modest, voters=(4,)), {}, "too many voters are asleep"),
         (replace(modest, lost_ppm=1), {}, "the loss may exceed 1 per million"),
         (replace(modest, unfetchable_hours=100), {}, "cannot be fetched for over 100 hours"),
-        (replace(modest, groups=(pis, replace(laptops, line_kb_s=5))), {}, "laptops need more than their line of 5"),
+        (replace(modest, groups=(pis, replace(laptops, line_kb_s=5))), {}, "laptops exceeds its line of 5"),
         (modest, {"copies": [0, 2, 3]}, "the disks are too small"),
         (modest, {"unreplaced": 5}, "not all replaced"),
     ):
@@ -244,6 +255,9 @@ def test_edited_description_replaces_its_forecast(tmp_path, capsys) -> None:
     assert after["copies"][0]["lost_ppm"] > 1.5 * before["copies"][0]["lost_ppm"]
     page = (out / "report.html").read_text()
     assert (STRANGE_NAME in page, escape(STRANGE_NAME) in page, page.count("<figure>")) == (False, True, 5)
+    file.write_text("finality_hours = 9\n" + file.read_text())
+    assert main(["what-if", str(file), "--seeds", "1", "--out", str(out)]) == 0
+    assert "using the stored results of 2 of 2 runs" in capsys.readouterr().err
     assert not any("touch" in step["command"] for step in after["steps"])
 
 
