@@ -86,6 +86,8 @@ def run(args: argparse.Namespace) -> int:
     what = recipe_with({})
     for fault in late_faults(more, what.duration_ms):
         Console().warn(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}")
+    for at in sorted({fault.at for fault in more.faults if 0 < fault.at < 1_000}):
+        Console().warn(f'lucid-netsim: warning: at = {at} counts milliseconds: for minutes, write "{at}m"')
     if args.plan:
         return _print_plan(what, as_json=args.json)
     _note_fitted_defaults(base, settings, {what.nodes})

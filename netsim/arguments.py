@@ -1,6 +1,7 @@
 """The command-line arguments of lucid-netsim."""
 
 import argparse
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from typing import Any, Final, TypeAlias
@@ -72,7 +73,8 @@ def _directory(text: str) -> str:
 
 
 def _address(text: str) -> str:
-    if ":" not in text:  # without an address, Dask would start a cluster of its own
+    # Without an address, Dask would start a cluster of its own. After a malformed one, it hangs at exit.
+    if not re.fullmatch(r"((tcp|tls)://)?(\[[0-9A-Fa-f:.]+\]|[\w.-]+):\d{1,5}", text):
         raise argparse.ArgumentTypeError(f"expected a scheduler's address, such as tcp://10.0.0.1:8786, got {text!r}")
     return text
 

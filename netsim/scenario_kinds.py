@@ -114,7 +114,7 @@ class WorldKind:
             **conclude(numbers, subject.events, self.findings([numbers])),
             "affected": subject._asdict(),
             "network_spec": self.network_spec(run.recipe),
-            "network_create": network_command(numbers["options"]),
+            "network_create": network_command(dict(run.recipe.network_settings) | numbers["options"]),
         }
 
 

@@ -86,7 +86,7 @@ def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
     if not isinstance(table.get("options", {}), dict):
         raise UnknownScenarioError(f"{path}: options must be a table: [options]")
     if not isinstance(faults, dict) or not all(_is_tables(entries) for entries in faults.values()):
-        raise UnknownScenarioError(f"{path}: faults must be tables in double brackets: [[faults.crash]]")
+        raise UnknownScenarioError(f"{path}: faults must be tables in double brackets, such as [[faults.crash]]")
     if has_plan and not any(faults.values()):
         raise InvalidPlanError(f"{path}: the fault plan is empty: add a table such as [[faults.crash]], or remove it")
     text = "".join(_toml(kind, entry) for kind, entries in faults.items() for entry in entries)

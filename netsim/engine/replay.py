@@ -71,6 +71,8 @@ class Recipe:
     """The path of a designer's Python file. Replay and scenario files cannot set it, because it runs code."""
     behaviour_source: bytes | None = None
     """That file's contents, if they have been read. With them, the run needs no file."""
+    network_settings: tuple[tuple[str, int], ...] = ()
+    """The settings of a network file. The `network create` command keeps also those that are not simulated."""
 
     def option_values(self) -> dict[str, Any]:
         """Return the options as numbers: a float for a decimal, and otherwise an int."""

@@ -10,6 +10,7 @@ from typing import Any
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine.faults import Plan
 from netsim.engine.replay import Recipe
+from netsim.network_rules import settings_of
 from netsim.results import sweep
 from netsim.rewards.behaviours import read_behaviours
 from netsim.scenario_kinds import KINDS
@@ -35,11 +36,12 @@ def read_run(
     if args.behaviour is not None and not (args.behaviour and base.kind == "economy"):
         raise UnknownScenarioError("--behaviour requires a Python file and a reward scenario, such as poot-collude")
     source = read_behaviours(args.behaviour) if args.behaviour else None
+    stated = tuple(settings_of(file, base).items()) if file else ()
 
     def recipe_with(swept: Mapping[str, float]) -> Recipe:
         settings = with_network_file(base, file, options | sweep.options_of(swept))
         built = recipe(base, int(swept.get(sweep.NODES, nodes)), seed, minutes, settings, more)
-        return replace(built, behaviour=args.behaviour or "", behaviour_source=source)
+        return replace(built, behaviour=args.behaviour or "", behaviour_source=source, network_settings=stated)
 
     return base, with_network_file(base, file, options), more, recipe_with
 

@@ -277,3 +277,10 @@ def test_help_examples_parse(command: str, capsys: pytest.CaptureFixture[str]) -
         program, *arguments = example.partition(">")[0].split()
         assert program == "lucid-netsim"
         assert parser(HANDLERS).parse_args(arguments).does is HANDLERS[command]
+
+
+def test_time_without_a_unit_is_pointed_out(tmp_path, capsys) -> None:
+    file = tmp_path / "leave.toml"
+    file.write_text('base = "agree-steady"\nnodes = 5\n[[faults.gone]]\nnodes = [3]\nat = 20\n')
+    assert main(["run", str(file), "--plan"]) == 0
+    assert 'at = 20 counts milliseconds: for minutes, write "20m"' in capsys.readouterr().err

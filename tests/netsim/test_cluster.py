@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from netsim.__main__ import HANDLERS, main
-from netsim.arguments import parser
+from netsim.arguments import parse_run, parser
 from tests.netsim.clusters import ADDRESS, HUB, Cluster, install_lucid
 from tests.netsim.command_lines import REWARDS, SHORT_EPOCHS, without_host_metrics
 from tests.system.waiting import wait_blocking
@@ -237,6 +237,13 @@ def test_missing_extra_is_explained(monkeypatch, capsys):
     monkeypatch.delitem(sys.modules, "netsim.runs.cluster", raising=False)
     assert main(["safety", "--cluster", "tcp://127.0.0.1:1"]) == 3
     assert "-m pip install 'dask[distributed]'" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("address", ["tcp:/127.0.0.1:1", "http://127.0.0.1:1", "tcp://127.0.0.1", "8786"])
+def test_mistyped_address_is_a_usage_error(address, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        parse_run(["bootstrap", "--seeds", "2", "--cluster", address])
+    assert "such as tcp://10.0.0.1:8786" in capsys.readouterr().err
 
 
 def test_single_run_is_not_sent_to_a_cluster(capsys):

@@ -108,14 +108,13 @@ def test_each_consensus_parameter_is_a_documented_option(kind: str) -> None:
 
 @pytest.mark.component
 @pytest.mark.parametrize(
-    ("words", "ending"),
-    [
-        ("durability --option chunks=1", "--copies 3"),
-        ("leases", "--copies 3 --lease none"),
-        ("leases --option copies=4", "--copies 4 --lease none"),
-    ],
+    ("words", "copies", "ending"),
+    [("durability --option chunks=1", 3, ""), ("leases", 3, ""), ("leases --option copies=4", 4, " --copies 4")],
 )
-def test_network_file_supplies_the_storage_terms(words: str, ending: str, tmp_path: Path, capsys) -> None:
+def test_network_file_supplies_the_storage_terms(words: str, copies: int, ending: str, tmp_path: Path, capsys) -> None:
+    """The command also keeps what these scenarios do not simulate. Rules 1 imply three copies and no lease."""
     file = network_file(tmp_path / "ours.network")
     main(["run", *words.split(), "--nodes=6", "--minutes=3000", f"--network={file}", "--json"])
-    assert json.loads(capsys.readouterr().out)["network_create"].endswith(ending)
+    result = json.loads(capsys.readouterr().out)
+    assert result["network_spec"]["copies"] == copies
+    assert result["network_create"].endswith(f"--rules 1 --set slot_ms=60000 --set vote_ms=36000{ending}")
