@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 from statistics import fmean
+from sys import float_info
 from typing import Any, Final
 
 from consensus.blocks.finality import quorum_size
@@ -27,7 +28,7 @@ def compare(club: ClubDescription, finality: Runs, storage: Runs) -> dict[str, A
     voters = [_judge_voters(club, count, [runs[str(count)] for runs in finality]) for count in club.voters]
     copies = [_judge_copies(club, count, [runs[str(count)] for runs in storage]) for count in club.copies]
     best_voters = min(voters, key=_rank_voters)
-    best_copies = min(copies, key=lambda row: (len(row["shortfalls"]), row["lost_ppm"] if row["shortfalls"] else 0))
+    best_copies = min(copies, key=lambda row: _rank_copies(club, row))
     broken = [run["broken"] for runs in finality for run in runs.values() if run["broken"]]
     return {
         "network": asdict(club.network),
@@ -119,6 +120,17 @@ def _judge_copies(club: ClubDescription, count: int, runs: Runs) -> dict[str, An
         "groups": groups,
         "shortfalls": [reason for fails, reason in rules if fails],
     }
+
+
+def _rank_copies(club: ClubDescription, row: Mapping[str, Any]) -> tuple[int, float]:
+    """Return a key that puts the best first: it misses the fewest limits, and exceeds the worst one least."""
+    limits = [
+        (ACCURACY * row["lost_ppm"], club.lost_ppm),
+        (row["unfetchable_hours"], club.unfetchable_hours),
+        *((costs["kb_s"], group.line_kb_s) for group, costs in zip(club.groups, row["groups"], strict=True)),
+    ]
+    factors = (value / (limit or float_info.epsilon) for value, limit in limits if value > limit)
+    return len(row["shortfalls"]), max(factors, default=0.0)
 
 
 def _copying_hours(club: ClubDescription, runs: Runs) -> float:

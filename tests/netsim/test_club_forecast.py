@@ -195,6 +195,16 @@ def test_calculated_traffic_matches_the_simulated_placement(simulated, monkeypat
     assert calculated == pytest.approx([gb * MONTH_DAYS / club.network.kept_days for gb in placed], rel=0.02)
 
 
+def test_closest_choice_misses_its_limit_least(simulated) -> None:
+    pis, laptops = simulated.club.groups
+    more = simulated.storage | {"copies": [4] * 36, "held_gb": [gb * 4 / 3 for gb in simulated.storage["held_gb"]]}
+    roomy = replace(simulated.club, copies=(3, 4), lost_ppm=1_000)
+    slow = replace(roomy, groups=(pis, replace(laptops, line_kb_s=5)))
+    for club, closest in ((slow, 3), (replace(roomy, lost_ppm=0), 4)):
+        forecast = choices.compare(club, [simulated.finality], [{"3": simulated.storage, "4": more}])
+        assert (forecast["suffices"], forecast["best"]["copies"]) == (False, closest)
+
+
 def test_choice_near_a_limit_is_pointed_out(simulated) -> None:
     roomy = compare(simulated)
     pis, laptops = simulated.club.groups
