@@ -29,7 +29,7 @@ class ClubSettings:
     repairs: bool
 
 
-class SafetyResults(NamedTuple):
+class ClubOutcomes(NamedTuple):
     """What a search has found so far."""
 
     finished: set[int]
@@ -39,9 +39,9 @@ class SafetyResults(NamedTuple):
     happened: Counter[str]
 
 
-def search(seeds: range, settings: ClubSettings, workers: Workers, out: Path | None) -> SafetyResults:
+def search(seeds: range, settings: ClubSettings, workers: Workers, out: Path | None) -> ClubOutcomes:
     """Simulate the club of each seed. Report each violation on stderr, and write its replay file to `out`."""
-    results = SafetyResults(set(), {}, {}, Counter())
+    results = ClubOutcomes(set(), {}, {}, Counter())
     suspects: list[range] = []
 
     def keep(blocks: Sequence[range], number: int, outcome: TaskValue | TaskFailure) -> None:
