@@ -23,7 +23,7 @@ with permanent_imports():
     from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
     from netsim.engine import replay as tape
     from netsim.engine.checks import NO_EFFECT, FaultsTook
-    from netsim.engine.faults import describe_late_fault, format_fault, late_faults, without_empty_field
+    from netsim.engine.faults import Plan, describe_late_fault, format_fault, late_faults, without_empty_field
     from netsim.engine.replay import Recipe
     from netsim.forecast import groups
     from netsim.network_rules import describe_network, describe_voters
@@ -84,10 +84,7 @@ def run(args: argparse.Namespace) -> int:
     if args.cluster and not args.seeds:
         raise UnknownScenarioError("a single run takes place on this computer: add --seeds K, or omit --cluster")
     what = recipe_with({})
-    for fault in late_faults(more, what.duration_ms):
-        Console().warn(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}")
-    for at in sorted({fault.at for fault in more.faults if 0 < fault.at < 1_000}):
-        Console().warn(f'lucid-netsim: warning: at = {at} counts milliseconds: for minutes, write "{at}m"')
+    _note_doubtful_times(more, what.duration_ms)
     if args.plan:
         return _print_plan(what, as_json=args.json)
     _note_fitted_defaults(base, settings, {what.nodes})
@@ -112,6 +109,13 @@ def _note_fitted_defaults(base: Scenario, settings: Mapping[str, str], sizes: It
                     f"lucid-netsim: using {key}={value}, because the default of {base.options[key]} "
                     f"selects none of {nodes} nodes"
                 )
+
+
+def _note_doubtful_times(plan: Plan, duration_ms: int) -> None:
+    for fault in late_faults(plan, duration_ms):
+        Console().warn(f"lucid-netsim: warning: {describe_late_fault(fault, duration_ms)}")
+    for at in sorted({fault.at for fault in plan.faults if 0 < fault.at < 1_000}):
+        Console().warn(f'lucid-netsim: warning: at = {at} counts milliseconds: for minutes, write "{at}m"')
 
 
 def _note_unsimulated(args: argparse.Namespace, recipes: Iterable[Recipe]) -> None:
