@@ -14,6 +14,7 @@ from node.backup.restores.trial import replace_original
 from node.backup.upkeep_jobs import back_up_job
 from node.cli import main
 from node.health.check_home import check_backup
+from node.health.lost_files import find_losses
 from node.health.status import protection_status, stored_status
 from node.overlay.replica_protocol.host_messages import WithdrawChunk
 from node.sessions.deletions.deletion import SessionDeleter
@@ -120,6 +121,13 @@ def test_script_without_an_answer_carries_on(machine: Machine, trial: Machine, s
     assert "backup.diverged" not in protection_status(trial.home)["backup_warnings"]
     outcome, restored = trial.restore("fifth")
     assert (outcome.code, restored.plays(later)) == (0, True)
+
+
+def test_restored_directory_has_lost_no_file_before_its_first_backup(machine: Machine, trial: Machine, session: str):
+    move_away(machine)
+    assert trial.backup("forget", "--before", "now").code == 0
+    assert trial.run("delete", session, "--yes").code == 0
+    assert not [*find_losses(trial.home)]
 
 
 def test_implied_answer_keeps_earlier_deletions(machine: Machine, trial: Machine, session: str, disk: Path) -> None:
