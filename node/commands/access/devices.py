@@ -262,8 +262,10 @@ def run_revoke(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"Revoked “{device.name}”. Any visit and virtual desktop of it have ended.")
     if device.desktop.choice is not DesktopChoice.LOGIN:
         console.say(WORK_LOST)
-    transfers = transfer_directory(home, device, listener_state(home))
-    files = desktop_files(home, device.id) if device.desktop.has_sandbox else transfers
+    if device.desktop.has_sandbox:
+        files = desktop_files(home, device.id)
+    else:
+        files = transfer_directory(home, device, listener_state(home))
     if os.path.exists(files):
         console.say(f"Its files remain in {files}")
     if account := remaining_account(home, device):
