@@ -125,8 +125,9 @@ async def test_conflicting_histories_stop_a_node_until_an_invitation_decides(net
 
 
 @pytest.mark.long
-async def test_network_with_release_0_4_0_is_joined_by_replay_in_both_directions_and_finalises(network):
-    released = check_out_program("38064ca7", network.folder / "release")
+@pytest.mark.parametrize("commit", ["38064ca7", "b153a452"], ids=["0.4.0", "0.5.0"])
+async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_finalises(network, commit):
+    released = check_out_program(commit, network.folder / "release")
     homes = Homes(network.folder, programs=dict.fromkeys((0, 1, 3), released), patience_s=600)
     file = str(network.folder / "file")
 
@@ -168,7 +169,8 @@ async def test_network_with_release_0_4_0_is_joined_by_replay_in_both_directions
         await run(2, "network", "join", (await run(0, "network", "invite"))["invitation"])
         async with homes.daemon(2):
             await finalise(2)
-            assert "checkpoint.fetching" not in network.log(2)
+            if commit == "38064ca7":  # which serves no checkpoints
+                assert "checkpoint.fetching" not in network.log(2)
             await awaited("trusted block", Home(homes.path(2)).trusted_block.exists)
             invitation = (await run(2, "network", "invite"))["invitation"]
             assert read_link(invitation).final is not None

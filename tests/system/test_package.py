@@ -1,4 +1,4 @@
-"""The Debian package: lintian, the README's first steps, upgrades from earlier releases, and removal.
+"""The Debian package: lintian, the README's first steps, upgrades from earlier releases, and removal. Also the wheel.
 
 These tests download Debian's packages and the wheels, and need root for their chroot or systemd container.
 """
@@ -19,8 +19,10 @@ import pytest
 import trio
 
 from node.appliance.firewall import NFT
+from node.backup_destinations.registry import load_receipts
 from node.files.failures import load_failures
 from node.home.data_directory import Home
+from node.sessions.export.proof_page import empty_page
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.testbed.drill import _OVER_USR, MINOR
 from node.updates.build import version_of
@@ -53,11 +55,14 @@ THIS_SUITE = [suite for suite, python in PYTHONS.items() if python == MINOR]
 """The systemd container has the programs of this machine."""
 SUDO = ("env", "HOME=/home/root", f"SUDO_USER={USER}")
 DISK = "/var/lib/second-disk"
+BACKUPS = "/var/lib/backup-disk/lucid"
 VOLUNTEERS_MACHINE = f"""{_OVER_USR}{LOGIND}
 rm -f {NFT}  # from the overlay: the container shares the host's network, so it must not load a firewall
 cp -r /etc/systemd/system/lucid-access.service.d /etc/systemd/system/lucid-node.service.d
 mkdir {DISK} && mount -t tmpfs -o size=40g,mode=755 disk {DISK}
 install -d -m 700 -o {USER} -g {USER} {DISK}/replicas
+mkdir {Path(BACKUPS).parent} && mount -t tmpfs -o size=40g,mode=755 disk {Path(BACKUPS).parent}
+install -d -m 700 -o {USER} -g {USER} {BACKUPS}
 """
 
 
@@ -173,8 +178,32 @@ def test_an_upgrade_from_0_3_0_keeps_the_recordings(suite: str, package: Path, t
 
 
 @pytest.mark.parametrize("suite", THIS_SUITE, indirect=True)
-async def test_an_upgrade_from_0_4_0_keeps_a_running_node_its_replicas_and_devices(
-    package: Path, server, private_tor, tmp_path: Path
+async def test_wheel_and_git_url_install_and_record_outside_the_checkout(package: Path, tmp_path: Path) -> None:
+    """Both share one environment, so that the newest versions of the dependencies are downloaded only once."""
+    programs = tmp_path / "environment/bin"
+    pip = programs / "pip", "--disable-pip-version-check", "-q"
+    run(sys.executable, "-m", "venv", programs.parent)
+    for number, source in enumerate([*package.parent.glob("lucid_node-*.whl"), f"git+file://{ROOT}"]):
+        (folder := tmp_path / f"user{number}").mkdir()
+        run(*pip, "install", "--no-compile", source, cwd=folder)
+        lucid = programs / "lucid-node", "--home", folder / "home"
+        assert version_of(ROOT) in run(*lucid, "--version", cwd=folder)
+        run(*lucid, "init", "--insecure-plaintext-keys", cwd=folder)
+        async with virtual_display(800, 600) as display:
+            run(*lucid, "record", "--duration", "3s", cwd=folder, env=os.environ | {"DISPLAY": display})
+        run(*lucid, "export", "last", "--out", "proof.tar", cwd=folder)
+        assert run(*lucid, "verify", "proof.tar", cwd=folder).startswith("Intact")
+        run(*lucid, "verify", "--write-page", "page.html", cwd=folder)
+        assert (folder / "page.html").read_bytes() == empty_page()
+        run(programs / "lucid-netsim", "run", "bootstrap", "--nodes", "5", "--out", "report", cwd=folder)
+        run(*pip, "uninstall", "-y", "lucid-node", cwd=folder)
+        assert not (programs / "lucid-node").exists()
+
+
+@pytest.mark.parametrize("suite", THIS_SUITE, indirect=True)
+@pytest.mark.parametrize(("release", "commit"), [("0.4.0", "38064ca7"), ("0.5.0", "b153a452")])
+async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
+    release: str, commit: str, package: Path, server, private_tor, tmp_path: Path
 ) -> None:
     async def install(file):
         shutil.copy(file, server.path("/run/lucid.deb"))
@@ -200,6 +229,18 @@ async def test_an_upgrade_from_0_4_0_keeps_a_running_node_its_replicas_and_devic
         files = {file.name: file.stat() for file in server.path(DISK).rglob("*.replica")}
         return {name: stat.st_mtime_ns for name, stat in files.items() if stat.st_size >= len(recording)}
 
+    def backed_up():
+        receipts = load_receipts(Home(server.path(HOME)).backups)
+        return {session.hex() for receipt in receipts for session in receipt.complete}
+
+    async def sessions_restored(*options):
+        folder = f"/home/{USER}/restored{len(options)}"
+        await lucid("backup", "restore", folder, "--from", BACKUPS, "--trial", *options)
+        sessions = {row["session"] for row in (await lucid("sessions", "--home", folder))["sessions"]}
+        await lucid("extract", own_session, "--home", folder, "--out", f"{folder}.out")
+        assert server.path(f"{folder}.out").read_bytes() == server.path("/run/network").read_bytes()
+        return sessions
+
     homes, recording = Homes(tmp_path), random.Random(1).randbytes(300_000)
     member, network = homes.path(0), f"{tmp_path}/network"
     (tmp_path / "input").write_bytes(recording)
@@ -211,9 +252,11 @@ async def test_an_upgrade_from_0_4_0_keeps_a_running_node_its_replicas_and_devic
     server.path("/run/network").chmod(0o644)
 
     await server.run("sh", "-euc", VOLUNTEERS_MACHINE)
-    await install(released_package("38064ca7", MINOR, tmp_path / "released"))
+    await install(released_package(commit, MINOR, tmp_path / "released"))
     await lucid("init", "--network", "/run/network")
-    server.path(f"{HOME}/config.toml").write_text("[store]\nreplicas_gb = 1\n")
+    server.path(f"{HOME}/config.toml").write_text(f'[store]\nreplicas_gb = 1\n[backup]\nto = "{BACKUPS}"\n')
+    own_session = (await lucid("record", "--input", "/run/network"))["session"]
+    old_snapshot = (await lucid("backup"))["snapshot"]
     await server.run(*AS_OWNER, "ln", "-sT", f"{DISK}/replicas", f"{HOME}/replicas")
     async with homes.daemon(0), tor_browser(private_tor) as guest:
         await homes.until(0, lambda status: status["tor"]["state"] == "up")
@@ -223,7 +266,7 @@ async def test_an_upgrade_from_0_4_0_keeps_a_running_node_its_replicas_and_devic
         await typed(member, "record", "--input", f"{tmp_path}/input")
         await homes.until(0, lambda status: status["sessions_replicated"] == 1)
         replicas = chunk_replicas()
-        assert (before["release"], len(replicas)) == ("0.4.0", 1)
+        assert (before["release"], len(replicas)) == (release, 1)
         await sign_in()
         (files,) = server.path(f"{HOME}/access.local/desktops").iterdir()
         out = files / "home/out"
@@ -241,16 +284,21 @@ async def test_an_upgrade_from_0_4_0_keeps_a_running_node_its_replicas_and_devic
         assert chunk_replicas() == replicas
         assert (await node_status())["failures"] == {}
         await sign_in()
-        assert await guest.shell("cat letter; echo ${window:=new}", out) == "saved\nnew\n"
+        window = "new" if release == "0.4.0" else "old"  # the desktops of 0.4.0 end with their service
+        assert await guest.shell("cat letter; echo ${window:=new}", out) == f"saved\n{window}\n"
         await guest.click("#disconnect")
-        await server.sealed(2)
+        await server.sealed(3)
+        sessions = {row["session"] for row in (await lucid("sessions"))["sessions"]}
+        await awaited("automatic backup of both visits", lambda: backed_up() == sessions, 600)
+        assert await sessions_restored() == sessions
+        assert await sessions_restored("--snapshot", old_snapshot) == {own_session}
 
-        # The upgrade steps of the changelog. Only the new release keeps a desktop when its service restarts.
+        # The changelog's upgrade steps for 0.5.0, which must do no harm if they are repeated.
         await lucid("access", "on", user=SUDO)
         await lucid("access", "change", "laptop", "--owner")
         await server.run("systemctl", "restart", "lucid-access")
         await sign_in()
-        assert await guest.shell("echo $window", out) == "new\n"
+        assert await guest.shell("echo $window", out) == f"{window}\n"
     await lucid("service", "install", user=SUDO)
     await server.run("sh", "-euc", f"systemctl stop lucid-node; umount {DISK}; systemctl start lucid-node")
     await awaited("report of the missing disk", lambda: DISK_FAILURE in load_failures(server.path(HOME)))
