@@ -191,7 +191,7 @@ async def test_wheel_and_git_url_install_and_record_outside_the_checkout(package
         run(*lucid, "init", "--insecure-plaintext-keys", cwd=folder)
         async with virtual_display(800, 600) as display:
             run(*lucid, "record", "--duration", "3s", cwd=folder, env=os.environ | {"DISPLAY": display})
-        run(*lucid, "export", "last", "--out", "proof.tar", cwd=folder)
+        run(*lucid, "export", "last", "--with-chunks", "--out", "proof.tar", cwd=folder)
         assert run(*lucid, "verify", "proof.tar", cwd=folder).startswith("Intact")
         run(*lucid, "verify", "--write-page", "page.html", cwd=folder)
         assert (folder / "page.html").read_bytes() == empty_page()
