@@ -233,9 +233,9 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
         receipts = load_receipts(Home(server.path(HOME)).backups)
         return {session.hex() for receipt in receipts for session in receipt.complete}
 
-    async def sessions_restored(*options):
-        folder = f"/home/{USER}/restored{len(options)}"
-        await lucid("backup", "restore", folder, "--from", BACKUPS, "--trial", *options)
+    async def sessions_restored(destination):
+        folder = f"/home/{USER}/restored-{Path(destination).name}"
+        await lucid("backup", "restore", folder, "--from", destination, "--trial")
         sessions = {row["session"] for row in (await lucid("sessions", "--home", folder))["sessions"]}
         await lucid("extract", own_session, "--home", folder, "--out", f"{folder}.out")
         assert server.path(f"{folder}.out").read_bytes() == server.path("/run/network").read_bytes()
@@ -256,7 +256,8 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
     await lucid("init", "--network", "/run/network")
     server.path(f"{HOME}/config.toml").write_text(f'[store]\nreplicas_gb = 1\n[backup]\nto = "{BACKUPS}"\n')
     own_session = (await lucid("record", "--input", "/run/network"))["session"]
-    old_snapshot = (await lucid("backup"))["snapshot"]
+    await lucid("backup")
+    await server.run("cp", "-a", BACKUPS, f"{BACKUPS}-old")  # the next snapshot of the day replaces this one
     await server.run(*AS_OWNER, "ln", "-sT", f"{DISK}/replicas", f"{HOME}/replicas")
     async with homes.daemon(0), tor_browser(private_tor) as guest:
         await homes.until(0, lambda status: status["tor"]["state"] == "up")
@@ -290,8 +291,8 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
         await server.sealed(3)
         sessions = {row["session"] for row in (await lucid("sessions"))["sessions"]}
         await awaited("automatic backup of both visits", lambda: backed_up() == sessions, 600)
-        assert await sessions_restored() == sessions
-        assert await sessions_restored("--snapshot", old_snapshot) == {own_session}
+        assert await sessions_restored(BACKUPS) == sessions
+        assert await sessions_restored(f"{BACKUPS}-old") == {own_session}
 
         # The changelog's upgrade steps for 0.5.0, which must do no harm if they are repeated.
         await lucid("access", "on", user=SUDO)
