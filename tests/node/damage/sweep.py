@@ -3,9 +3,11 @@
 import gc
 import os
 import re
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from importlib import import_module
+from unittest.mock import patch
 
+from node.access.machine import diagnosis
 from node.exits import CRASHED, DONE
 from tests.node.damage import forking, remedies
 from tests.node.damage.cases import Snapshot
@@ -16,6 +18,8 @@ from tests.node.damage.probes import DAEMON, Probe, command_probes, guest_probes
 _DAEMON = Probe("run", None, needs=DAEMON)
 _SCRUBBED = "chunks/* moved/* timestamps/* search/* admin-log/*"
 """The files that grow with the sessions. `doctor` leaves them to `scrub`, and reports what that has left."""
+_OF_DESKTOPS = "access* config.toml version"
+"""The files that a virtual desktop depends on. `doctor` starts one as a trial, which costs more than all the probes."""
 
 
 class Sweep:
@@ -52,6 +56,12 @@ class Sweep:
 
     def faults(self, case):
         """Yield a line for each rule that this damage breaks."""
+        with (
+            nullcontext() if case.matches(_OF_DESKTOPS) else patch.object(diagnosis, "desktop_problems", lambda *_: {})
+        ):
+            yield from self._try_everything(case)
+
+    def _try_everything(self, case):
         for probe in self._affected(case, self._probes):
             self._damage(case)
             yield from self._judge(case, probe, probe.run())
