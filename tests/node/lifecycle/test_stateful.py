@@ -115,6 +115,8 @@ def test_unattended_disks(absent_owner):
     assert set(owner.done) == set(UNATTENDED_ACTIONS)
 
 
+LATE_ERASURE = ["record", "swap", "delete", *["wait"] * 5]
+"""A deleted session stays on an absent disk for over two weeks, which few random orders bring about."""
 UNATTENDED_FAULTS = {
     "absent disks are forgotten": ("sessions.deletions.remains.possible_copies", lambda *_: [], "name"),
     "returning disks are not checked": ("backup.checks.results.is_check_due", lambda *_: False, "was not checked"),
@@ -129,7 +131,14 @@ def test_unattended_disks_reveal_a_planted_fault(absent_owner, monkeypatch, faul
     target, replacement, symptom = UNATTENDED_FAULTS[fault]
     monkeypatch.setattr(f"node.{target}", replacement)
     with pytest.raises(AssertionError, match=symptom):
-        play(absent_owner(2), shuffled(2, 3, UNATTENDED_ACTIONS))
+        play(absent_owner(2), LATE_ERASURE if fault == "nothing is overdue" else shuffled(2, 3, UNATTENDED_ACTIONS))
+
+
+@pytest.mark.long
+def test_late_erasure_raises_an_alert_until_the_disk_returns(absent_owner):
+    play(owner := absent_owner(2), [*LATE_ERASURE, "swap", "wait"])
+    assert owner.deleted
+    assert "UpkeepOverdue" not in owner.firing_alerts()
 
 
 @pytest.mark.long

@@ -204,9 +204,12 @@ class AbsentOwner(Owner):
             shutil.rmtree(copy)
             disk.restored = state
 
-    def _check_alerts(self):
+    def firing_alerts(self):
         latest = {stored.alert.alert: stored.alert.state for stored in load_alerts(self.machine.home)}
-        firing = {name for name, state in latest.items() if state == "firing"}
+        return {name for name, state in latest.items() if state == "firing"}
+
+    def _check_alerts(self):
+        firing = self.firing_alerts()
         pending = [self.deleted_on[name] for name, session in self.deleted.items() if self._holders(session)]
         if any(self.clock.day - day > 14 for day in pending):
             assert "UpkeepOverdue" in firing, "no alert about an overdue erasure"
