@@ -107,10 +107,10 @@ class Club:
         for home in self.homes:
             await poll_until(home.path, lambda reply: bool(reply["rewards"]), "rewards")
 
-    async def change(self, *words: object) -> int:
+    async def change(self, *words: object, periods_ahead: int = 2) -> int:
         """Sign a change of the payouts, and return its first period."""
-        file = self.folder / "3.network"
-        return int((await self.run(0, "payout", *words, "--period", self.period + 2, "--yes", "--out", file))["period"])
+        options = "--period", self.period + periods_ahead, "--yes", "--out", self.folder / "3.network"
+        return int((await self.run(0, "payout", *words, *options))["period"])
 
     async def install(self, at: int) -> None:
         await self.run(at, "network", "update", self.folder / "3.network")
@@ -200,7 +200,8 @@ async def test_payday_after_going_live_owes_nothing_from_the_rehearsal(tmp_path:
 
         await new.give_trx(club.accounts[0])
         await club.start(0, new)
-        first = await club.change("go-live", "--usdt", format_address(new.usdt))
+        # Deploying the contracts can outlast one of these short periods, and a period that has begun is refused.
+        first = await club.change("go-live", "--usdt", format_address(new.usdt), periods_ahead=5)
         live = club.payouts
         await new.give_trx(live.treasury)
         await club.install(1)
