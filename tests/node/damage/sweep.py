@@ -56,9 +56,8 @@ class Sweep:
 
     def faults(self, case):
         """Yield a line for each rule that this damage breaks."""
-        with (
-            nullcontext() if case.matches(_OF_DESKTOPS) else patch.object(diagnosis, "desktop_problems", lambda *_: {})
-        ):
+        without_trial = patch.object(diagnosis, "desktop_problems", return_value={})
+        with nullcontext() if case.matches(_OF_DESKTOPS) else without_trial:
             yield from self._try_everything(case)
 
     def _try_everything(self, case):
