@@ -125,7 +125,8 @@ def main() -> int:
     assert machine == "aarch64\n", f"the emulated Python reports {machine}"
     with tempfile.TemporaryDirectory(prefix="arm64-") as name:
         check_round_trip({"arm64": python, "host": Path(sys.executable)}, Path(name))
-    vectors = subprocess.run([python, "-m", "pytest", "-q", "-rs", "tests/vectors"], cwd=ROOT, check=False)
+    options = "-q", "-rs", "-p", "no:tests.processes"  # under qemu-user, a process cannot adopt orphans
+    vectors = subprocess.run([python, "-m", "pytest", *options, "tests/vectors"], cwd=ROOT, check=False)
     return 1 if vectors.returncode else DONE
 
 
