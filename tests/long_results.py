@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 
 RESULTS = Path(".run", "long-tests.jsonl")
+FAILURES = Path(".run", "long-failures.log")
+"""The full report of each failure, because pytest prints it only at the end of a run, hours later."""
 PASSED = "passed"
 NOT_RUN = "not run"
 NO_COMMIT = "a source without git"
@@ -61,6 +63,12 @@ class LongResults:
         with self._path.open("a") as file:
             file.write("\n" + json.dumps([test, outcome, self._version]))
 
+    def _log_failure(self, report):
+        output = (f"-- {title}\n{text}" for title, text in report.sections)
+        lines = f"== {report.nodeid} on {self._version}", report.longreprtext, *output
+        with self._path.with_name(FAILURES.name).open("a", errors="backslashreplace") as file:
+            file.write("\n".join(lines) + "\n")
+
     def _outcomes(self):
         """Return the outcome of each selected test, as far as it counts for this source."""
         counted = {
@@ -88,6 +96,8 @@ class LongResults:
             return
         if not report.passed:
             self._outcome = report.outcome
+        if report.failed:
+            self._log_failure(report)
         if report.when == "teardown":
             self._record(report.nodeid, self._outcome)
 

@@ -50,6 +50,11 @@ def test_run_resumes_until_everything_has_passed_on_this_source(tmp_path):
     assert run(b="crash") == (9, "ab", "")
     assert run("--summary") == (1, "", f"1 passed on {first}, 1 interrupted on {first}, 1 not run")
     assert run(c="teardown") == (1, "bc", f"2 passed on {first}, 1 failed on {first}")
+    failures = (tmp_path / ".run" / "long-failures.log").read_text()
+    assert (failures.partition("\n")[0], "ZeroDivisionError" in failures) == (
+        f"== test_slow.py::test_it[c] on {first}",
+        True,
+    )
     assert run(c="skip") == (1, "c", f"2 passed on {first}, 1 skipped on {first}")
 
     (tmp_path / "fix.py").touch()
