@@ -42,8 +42,10 @@ IMPORT_EVERYTHING = """
 import importlib, pkgutil
 for package in ("consensus", "pipeline", "node"):
     for module in pkgutil.walk_packages([package], f"{package}."):
-        importlib.import_module(module.name)
+        if module.name != "pipeline.proofs.lucid_check":
+            importlib.import_module(module.name)
 """
+"""The independent checker is a script that auditors run with libraries of its own."""
 
 
 def lowest(requirement):
