@@ -79,7 +79,7 @@ def _check_prefix(run, applied):
     )
     if amounts != reported or (missing and not run.report):
         yield f"report: {amounts} are missing from {missing[:1]} on, but the guest read {run.report!r}"
-    if not run.report.isascii():
+    if not re.sub("[“”]", "", run.report).isascii():  # the viewer's own text quotes its buttons
         yield f"disclosure: {run.report!r}"
 
 
