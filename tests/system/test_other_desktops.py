@@ -172,7 +172,7 @@ async def test_monitors_of_kwin_5_are_moved_and_switched_off(user: User) -> None
         await until(portal, lambda: portal.generation == 3)
         # The portal closes the session with its last stream.
         await owner.arrange("output.Virtual-0.enable", "output.Virtual-1.disable")
-        await until(portal, lambda: "Virtual-1 is" in portal.interruption or portal.ended.is_set())
+        await until(portal, lambda: "off: Virtual-1" in portal.interruption or portal.ended.is_set())
         assert not portal.ended.is_set(), portal.interruption
         await owner.arrange("output.Virtual-1.enable")
         await until(portal, lambda: not portal.interruption)
