@@ -19,6 +19,8 @@ from node.exits import UnavailableError
 from node.text.console import Console
 
 _CALL_BY_NAME: Final = "__import__('pkgutil').resolve_name(name)(*arguments)"
+_NOISY_LOGGERS: Final = ("distributed", "distributed.client")
+"""They log tracebacks for the failures that the pool reports. Dask gives each a level of its own."""
 
 
 def _by_name(name: str, *arguments: object) -> partial[Any]:
@@ -55,7 +57,8 @@ class ClusterPool:
         self._accepted = set[str]()
         self._topic = f"lucid-progress-{uuid.uuid4()}"
         self._wait_s = parse_timedelta(dask.config.get("distributed.comm.timeouts.connect"))
-        logging.getLogger("distributed").setLevel(logging.CRITICAL)  # it logs tracebacks for what is reported here
+        for name in _NOISY_LOGGERS:
+            logging.getLogger(name).setLevel(logging.CRITICAL)
         Console().warn(f"lucid-netsim: connecting to the cluster at {address}, without Tor")
         try:
             self._client = Client(address, set_as_default=False)
