@@ -78,6 +78,7 @@ def run(args: argparse.Namespace) -> int:
         swept = [recipe_with(values) for values in sweep.combinations(axes)]
         for what in swept:  # report an invalid value before the first run
             KINDS[base.kind].stage(what, (), Instrumentation())
+        _note_doubtful_times(more, min(what.duration_ms for what in swept))
         _note_fitted_defaults(base, settings, {what.nodes for what in swept})
         _note_unsimulated(args, swept)
         return _run_sweep(args, axes, out)

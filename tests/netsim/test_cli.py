@@ -279,8 +279,10 @@ def test_help_examples_parse(command: str, capsys: pytest.CaptureFixture[str]) -
         assert parser(HANDLERS).parse_args(arguments).does is HANDLERS[command]
 
 
-def test_time_without_a_unit_is_pointed_out(tmp_path, capsys) -> None:
+@pytest.mark.parametrize("options", [["--plan"], ["--nodes", "5,6"]], ids=["run", "sweep"])
+def test_time_without_a_unit_is_pointed_out(tmp_path, capsys, monkeypatch, options) -> None:
+    monkeypatch.setattr("netsim.__main__._run_sweep", lambda *_: 0)  # the warning precedes the runs
     file = tmp_path / "leave.toml"
     file.write_text('base = "agree-steady"\nnodes = 5\n[[faults.gone]]\nnodes = [3]\nat = 20\n')
-    assert main(["run", str(file), "--plan"]) == 0
+    assert main(["run", str(file), *options]) == 0
     assert 'at = 20 counts milliseconds: for minutes, write "20m"' in capsys.readouterr().err
