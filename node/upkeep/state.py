@@ -32,6 +32,11 @@ def load_upkeep(home: Home) -> UpkeepState:
     return stored or UpkeepState(jobs={}, sessions=no_sessions)
 
 
+def last_job_end(home: Home) -> int:
+    """Return when a job last ended, or 0 if none has."""
+    return max((state["ended"] for state in load_upkeep(home)["jobs"].values()), default=0)
+
+
 def save_upkeep(home: Home, state: UpkeepState) -> None:
     """Store the state. A write error is only reported: a full disk needs upkeep most."""
     with reporting_failure(home.path, "upkeep-state", "the state of upkeep cannot be saved"):

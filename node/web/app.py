@@ -1,6 +1,7 @@
 """Assembles the web application."""
 
 from collections import Counter
+from functools import partial
 from typing import get_args, get_origin
 
 import trio
@@ -16,6 +17,7 @@ from starlette.types import Scope as AsgiScope
 from node.admin_log.writer import AdminLog
 from node.exits import UsageError
 from node.home.data_directory import Home
+from node.upkeep.state import last_job_end
 from node.web import api, login, proofs
 from node.web.accounts import Accounts, Scope
 from node.web.auth import RequestRateLimiter, needs, visitor
@@ -83,7 +85,7 @@ def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     app.state.diagnoses = Diagnoses(home)
     app.state.decoding = trio.CapacityLimiter(1)  # thumbnails must not starve a recorder
     app.state.exporting = trio.Lock()  # deriving a key from a passphrase needs much memory
-    app.state.changes = ChangeFeed(app.state.ask)
+    app.state.changes = ChangeFeed(app.state.ask, last_upkeep=partial(last_job_end, home))
     app.state.pace, app.state.attempts = RequestRateLimiter(200, 20), RequestRateLimiter(5, 1 / 30)
     app.include_router(login.router)
     app.include_router(login.link_router)

@@ -64,10 +64,13 @@ class ChangeFeed:
     """The source of server-sent events for one node: it polls the daemon and numbers each change.
 
     `look_s` is the polling interval. Shared desktops are polled twice as often, because guests wait for a response.
+    `last_upkeep` returns when a job of upkeep last ended, and may block. A backup or a health check changes no field of
+    the status, but can change the verdict that an open page shows.
     """
 
-    def __init__(self, ask: DaemonClient, look_s: float = POLL_S) -> None:
+    def __init__(self, ask: DaemonClient, look_s: float = POLL_S, last_upkeep: Callable[[], int] | None = None) -> None:
         self._ask = ask
+        self._last_upkeep = last_upkeep
         self._look_s = look_s
         self._life = secrets.token_hex(4)
         self._number = 0
@@ -167,7 +170,10 @@ class ChangeFeed:
         try:
             rows = (await self._ask(SESSIONS, SessionsArguments(limit=PAGE)))["sessions"]
             status = await self._ask(STATUS)
-            self._note("node", "", _node_fields(status) | {"answers": True})
+            fields = _node_fields(status) | {"answers": True}
+            if self._last_upkeep is not None:
+                fields["last_upkeep"] = await trio.to_thread.run_sync(self._last_upkeep, abandon_on_cancel=True)
+            self._note("node", "", fields)
         except CommandError as error:
             self._note("node", "", {"answers": False, **error.fields()})
             return

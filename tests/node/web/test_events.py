@@ -1,6 +1,7 @@
 """Events of a node with more sessions than one poll reads."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import pytest
@@ -8,6 +9,10 @@ import trio
 import trio.testing
 
 from node.exits import UnavailableError
+from node.home.data_directory import Home
+from node.upkeep.declaration import UpkeepOutcome
+from node.upkeep.schedule import after_end, after_start
+from node.upkeep.state import last_job_end, load_upkeep, save_upkeep
 from node.web.events import PAGE, ChangeFeed
 from tests.node.web.clients import STATUS
 from tests.node.web.feeds import events
@@ -82,3 +87,16 @@ async def test_client_misses_nothing_when_the_change_buffer_overflows(
     await received(changes, "now", 30)
     assert len(changes._latest) == 2 * PAGE
     assert (await received(changes, last, 5))[0] == {row["session"]: "sealed" for row in daemon.rows}
+
+
+async def test_end_of_a_job_of_upkeep_is_a_change_of_the_node(tmp_path) -> None:
+    """An open Home page shows the verdict from before a backup until it hears of a change."""
+    home, daemon = Home(tmp_path), ManySessions()
+    daemon.rows = []
+    changes = ChangeFeed(daemon, look_s=0.01, last_upkeep=partial(last_job_end, home))
+    ((last, _, before),) = await events(changes, "", 1)
+    state = load_upkeep(home)
+    state["jobs"]["backup"] = after_end(after_start(None, 5), "", UpkeepOutcome(), 7)
+    save_upkeep(home, state)
+    ((_, kind, after),) = await events(changes, last, 1)
+    assert (kind, before["last_upkeep"], after) == ("node", 0, before | {"last_upkeep": 7})
