@@ -40,7 +40,7 @@ class IndexSummary(TypedDict):
 
     pages: int
     bytes: int
-    copies: Annotated[int, "The lowest replica count of any page."]
+    copies: Annotated[int, "The lowest replica count of any page; 0 while changes wait for their page."]
     durable_copies: Annotated[int, "The same, counting only storage nodes that can list the page."]
     copies_wanted: int
 

@@ -149,10 +149,13 @@ class Catalog:
         return not self._is_spooling() and all(self._inventory.copies(name) for name in self._live())
 
     def status(self, copies_wanted: int = REPLICAS) -> IndexSummary:
-        """Return the size of the catalog, and the fewest storage nodes of any page: all, and those that can list it."""
-        holders = [self._inventory.holders(name) for name in self._live()]
+        """Return the size of the catalog, and the fewest storage nodes of any page: all, and those that can list it.
+
+        Updates that wait for a page are on no storage node, so the catalog then has no complete copy.
+        """
+        holders = [] if self._is_spooling() else [self._inventory.holders(name) for name in self._live()]
         return {
-            "pages": len(holders),
+            "pages": len(self._live()),
             "bytes": sum(self._pages[name].size for name in self._live()),
             "copies": min((len(nodes) for nodes in holders), default=0),
             "durable_copies": min((sum(map(self._is_current, nodes)) for nodes in holders), default=0),

@@ -133,11 +133,7 @@ async def wait_until_replicated(owner, sessions):
     with trio.fail_after(240):
         while True:
             status = await call(owner, "status")
-            if (
-                status["sessions_replicated"] == sessions
-                and status["index"]["copies"] >= 3
-                and owner.storage.catalog.is_safe()
-            ):
+            if status["sessions_replicated"] == sessions and status["index"]["copies"] >= 3:
                 return status
             await trio.sleep(0.1)
 

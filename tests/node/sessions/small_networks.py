@@ -12,11 +12,7 @@ async def wait_until_replicated(owner: Daemon, copies: int) -> None:
             totals, (row,) = await owner.storage.review.totals(), await owner.sessions.progress()
             index = owner.storage.catalog.status(totals["copies_wanted"])
             actual = totals["copies_wanted"], totals["sessions_replicated"], row["copies"], row["state"]
-            if (
-                actual == (copies, 1, copies, "replicated")
-                and index["copies"] >= copies
-                and owner.storage.catalog.is_safe()
-            ):
+            if actual == (copies, 1, copies, "replicated") and index["copies"] >= copies:
                 break
             await trio.sleep(0.1)
     assert (totals["replicas_owed"], totals["owed_since"], row["owed"], row["filed"]) == (0, 0, 0, True)

@@ -52,6 +52,12 @@ async def test_pages_are_merged_and_storage_nodes_keep_only_the_latest(tmp_path)
         # On a busy machine a file may be placed again, which gives its session another metadata archive.
         assert 2 <= archives <= len([key async for key, _ in owner.opened.store.scan("catalog", ("edition",))])
 
+        await wait_until_replicated(owner, 2)
+        async with owner.annotations.catalog_lock:  # so that the change cannot become a page
+            await owner.opened.store.commit(owner.storage.catalog.queue([b"a change"]))
+            index = owner.storage.catalog.status()
+            assert (index["pages"], index["copies"], index["durable_copies"]) == (1, 0, 0)
+
 
 async def test_keys_from_before_rotation_restore_sessions_and_report_unreadable(tmp_path):
     before, made = Secrets.generate(), small()
