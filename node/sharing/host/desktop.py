@@ -224,7 +224,7 @@ class SharedDesktop:
             await self.changed.wait()
 
     async def wait_changed(self) -> None:
-        """Wait until guests, rights or requests may have changed."""
+        """Wait until guests, rights, requests or the state of the recording may have changed."""
         await self.changed.wait()
 
     def spend(self, node: NodeId | None, right: Right, item: str = "") -> None:
@@ -287,6 +287,8 @@ class SharedDesktop:
         """Send a recorded frame to the viewers."""
         if self.broadcast.show(fragment):
             self._monitors = None
+        if self.broadcast.number == 1:
+            self._wake()  # `is_recorded` has changed
         self.input.queue.note_frame(self.broadcast.number, trio.current_time())
         if trio.current_time() - self._checked_at >= PACE_S:
             self._until_check.cancel()

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 import trio
 
 from node.runtime.nursery import bare_nursery
-from node.virtual_desktops.application.notice import POLL_S, forget_windows, offer_restart, show_until_window
+from node.virtual_desktops.application.notice import forget_windows, offer_restart, show_until_window
 from node.virtual_desktops.application.runs import OVERFULL, OnRunning
 from node.virtual_desktops.application.window_list import show_window_list
 from pipeline.sources.x11.display import NoDisplayError
@@ -47,10 +47,8 @@ class AttendedDesktop(Protocol):
 
 async def supervise(application: SoleApplication, desktop: AttendedDesktop, on_failure: Callable[[str], None]) -> None:
     """Run the application for a desktop's guests until cancelled."""
-    while not desktop.has_working_guest():
+    while not (desktop.has_working_guest() and desktop.is_recorded()):
         await desktop.wait_changed()
-    while not desktop.is_recorded():  # noqa: ASYNC110 - nothing announces the first frame
-        await trio.sleep(POLL_S)
     with suppress(NoDisplayError):  # the recorder reports the loss of the display
         while True:
             status = await _run_once(application, desktop)
@@ -69,28 +67,31 @@ async def _run_once(application: SoleApplication, desktop: AttendedDesktop) -> i
 
     def on_running(was_kept: bool) -> None:
         desktop.audit("application_kept" if was_kept else "application", name=application.name)
+        # Only from here on, or the trail of a short visit could report the end of a run that it never mentioned.
+        nursery.start_soon(_cancel_when_alone, desktop, nursery.cancel_scope)
 
     async def note_handover() -> None:
         await application.handover.wait()
-        on_running(True)  # at once, because the audit trail is about to close
+        desktop.audit("application_kept", name=application.name)  # at once, because the audit trail is about to close
 
     status = None
     async with bare_nursery() as nursery:
         nursery.start_soon(show_until_window, application.display, f"Starting {application.name}…")
         nursery.start_soon(show_window_list, application.display)
         nursery.start_soon(note_handover)
-        nursery.start_soon(_cancel_when_alone, desktop, nursery.cancel_scope)
         status = await application.run(on_running)
         nursery.cancel_scope.cancel()
     return status
 
 
 async def _cancel_when_alone(desktop: AttendedDesktop, running: trio.CancelScope) -> None:
-    while desktop.has_working_guest():
-        await desktop.wait_changed()
+    while True:
         with trio.move_on_after(RETURN_S):
             while not desktop.has_working_guest() and desktop.may_guest_return():
                 await desktop.wait_changed()
+        if not desktop.has_working_guest():
+            break
+        await desktop.wait_changed()
     running.cancel()
 
 

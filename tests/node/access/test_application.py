@@ -101,6 +101,40 @@ async def test_application_survives_a_short_absence_only(ending, grace_s, autoju
     assert autojump_clock.current_time() == 300 + grace_s
 
 
+@pytest.mark.parametrize(("first_frame_s", "greeting_s"), [(0.01, 0.001), (0, 5)])
+async def test_trail_of_a_very_short_visit_names_the_application_before_its_end(
+    first_frame_s, greeting_s, monkeypatch, autojump_clock
+):
+    events, changes = [], trio.lowlevel.ParkingLot()
+    state = SimpleNamespace(has_guest=True, has_frames=not first_frame_s)
+    desktop = SimpleNamespace(
+        audit=lambda kind, **_fields: events.append(kind),
+        has_working_guest=lambda: state.has_guest,
+        may_guest_return=lambda: False,
+        is_recorded=lambda: state.has_frames,
+        wait_changed=changes.park,
+    )
+
+    async def run(on_running):
+        await trio.sleep(greeting_s)
+        on_running(True)
+        await trio.sleep_forever()
+
+    for window in ("show_until_window", "show_window_list", "offer_restart"):
+        monkeypatch.setattr(supervision, window, lambda *_arguments: trio.sleep_forever())
+    monkeypatch.setattr(supervision, "forget_windows", lambda _display: None)
+    with trio.move_on_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(supervision.supervise, supervision.SoleApplication("sh", "", run), desktop, print)
+            await trio.sleep(first_frame_s)
+            state.has_frames = True
+            changes.unpark_all()
+            await trio.sleep(0.01)
+            state.has_guest = False
+            changes.unpark_all()
+    assert events == ["application_kept", "application_end"]
+
+
 @pytest.mark.component
 @pytest.mark.usefixtures("walls")
 async def test_application_runs_once_for_each_request_and_only_during_the_visit(tmp_path):
