@@ -22,11 +22,18 @@ def mention_overdue_backup(home: Home, console: Console) -> None:
 
 
 def offer_login_start(home: Home, console: Console, passphrase_file: str | None) -> None:
-    """Offer to start Lucid at login, after a set-up or restore of backups on a desktop. A script gets the command."""
+    """Offer to start Lucid at login, after a set-up or restore of backups on a desktop. A script gets the command.
+
+    If no backups are automatic, starting Lucid would make none, so this says how to turn them on instead.
+    """
     from node.jobs.start_at_login import enable_login_start, login_start  # only the set-up needs it
 
     later = f"to start Lucid whenever you log in, run `lucid-node open --at-login --home {shell_word(home.path)}`"
     try:
+        if not home.config().backup_to:
+            add = f"lucid-node backup add DEST --home {shell_word(home.path)}"
+            console.say(f"Automatic backups are off. To turn them on, run: {add}")
+            return
         if not login_start(home).is_offered:
             return
         if console.as_json or not console.is_interactive:

@@ -43,11 +43,18 @@ def test_entry_is_turned_on_and_off_for_one_data_directory(home: Home, run: Run,
 def test_entry_needs_the_consent_of_a_person_on_a_desktop(
     display: str, is_interactive: bool, answer: str, expected: bool, home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    home.write_settings({"backup_to": str(home.path.with_name("disk"))})
     monkeypatch.setenv("DISPLAY", display)
     monkeypatch.setattr(Console, "is_interactive", is_interactive)
     monkeypatch.setattr("sys.stdin", Mock(readline=lambda: answer))
     offer_login_start(home, Console(out=(out := io.StringIO())), None)
     assert (login_start(home).entry.exists(), "open --at-login" in out.getvalue()) == (expected, bool(display))
+
+
+def test_restore_without_automatic_backups_promises_none(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DISPLAY", "desktop")
+    offer_login_start(home, Console(out=(out := io.StringIO())), None)
+    assert ("lucid-node backup add DEST" in out.getvalue(), "--at-login" in out.getvalue()) == (True, False)
 
 
 @pytest.mark.parametrize(
