@@ -154,8 +154,8 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
         ),
         ("successful lookups", f"{numbers['look_ups_found']} of {finished}" if finished else "no lookup finished"),
         (
-            "median lookup",
-            f"{numbers['look_up_hops']:g} hops, {numbers['look_up_queries']:g} queries, {numbers['look_up_ms']:,g} ms"
+            "median lookup: hops, queries, time",
+            f"{numbers['look_up_hops']:g}, {numbers['look_up_queries']:g}, {numbers['look_up_ms']:,g} ms"
             if numbers["look_ups_found"]
             else "none found its node",
         ),
@@ -195,7 +195,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
     brought += f", {lost} lost with their authors" if (lost := numbers["network"].get(LOST)) else ""
     summary = f"{numbers['look_ups_found']} of {numbers['look_ups']} lookups found their node"
     if not numbers["look_ups"]:
-        summary = "no lookup finished"
+        summary = "no lookup finished" if numbers["look_ups_unfinished"] else "this run has no lookups"
     if numbers["look_ups_found"]:
         summary += (
             f"; median {numbers['look_up_hops']} hops, {numbers['look_up_queries']} queries, {numbers['look_up_ms']} ms"
