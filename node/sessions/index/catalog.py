@@ -153,10 +153,11 @@ class Catalog:
 
         Updates that wait for a page are on no storage node, so the catalog then has no complete copy.
         """
-        holders = [] if self._is_spooling() else [self._inventory.holders(name) for name in self._live()]
+        live = self._live()
+        holders = [] if self._is_spooling() else [self._inventory.holders(name) for name in live]
         return {
-            "pages": len(self._live()),
-            "bytes": sum(self._pages[name].size for name in self._live()),
+            "pages": len(live),
+            "bytes": sum(self._pages[name].size for name in live),
             "copies": min((len(nodes) for nodes in holders), default=0),
             "durable_copies": min((sum(map(self._is_current, nodes)) for nodes in holders), default=0),
             "copies_wanted": copies_wanted,
