@@ -5,7 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -13,6 +13,7 @@ import trio
 
 from node.appliance.access_units import ACCESS
 from node.testbed.tor_browser import PREFERENCES
+from node.tor.control import TorCommandError, open_control
 from tests.system.booted import ROOT, USER, booted
 from tests.system.link_guest import LIVE, TorWindow
 from tests.system.manual import recipe
@@ -169,6 +170,19 @@ async def tor_browser(private_tor):
     settings = PREFERENCES | REAL_FOCUS | {"network.proxy.socks": f"file://{private_tor.socks[0]}"}
     async with windowed("firefox", settings | {"dom.disable_beforeunload": True}) as window:
         yield Visitor(window.page, window.display)
+
+
+async def choose_new_circuit(private_tor):
+    """Do what Tor Browser's "New Tor circuit for this site" does for the guest.
+
+    When an onion service's tor is killed, the guest's tor is not always told, and then sends every request into the
+    dead circuit. The service can do nothing about that, so the troubleshooting guide advises this.
+    """
+    async with open_control(private_tor.controls[0]) as control:
+        for words in map(str.split, (await control.info("circuit-status")).splitlines()):
+            if "HS_STATE=HSCR_JOINED" in words:
+                with suppress(TorCommandError):  # it has closed in the meantime
+                    await control.close_circuit(words[0])
 
 
 LOGIND = """
