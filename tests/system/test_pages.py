@@ -178,7 +178,7 @@ async def _check_on_phone(tab: Browser, where: str, pages: list[str]) -> None:
 async def _sign_in(tab: Browser, where: str, home: Home) -> None:
     await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
     await tab.press(label="Sign in")
-    await _until(tab, "return location.pathname === '/'")
+    await _until(tab, "return location.pathname === '/' && document.readyState === 'complete'")
 
 
 async def _check_player(tab: Browser, page: str) -> None:

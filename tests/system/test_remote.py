@@ -103,7 +103,7 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
             await homes.met([GUEST, OWNER])
             await tab.show(f"{where}/link/{Accounts(Home(owner).web).create_link('operator')}")
             await tab.press(label="Sign in")
-            await wait_for_script(tab, "return location.pathname === '/'")
+            await wait_for_script(tab, "return location.pathname === '/' && document.readyState === 'complete'")
             await tab.show(f"{where}/remote")
             assert "No desktop is being shared" in await tab.run(MAIN_TEXT)
             async with program(owner, "share", "--display", display, "--admit", "ask") as sharing:

@@ -70,7 +70,7 @@ async def web_ui(folder, window):
         (where,) = await nursery.start(partial(serve, SecurityMiddleware(client.app), config))
         await window.page.show(f"{where}/link/{accounts.create_link('operator')}")
         await window.click("main button")
-        await window.until("location.pathname === '/'")
+        await window.until("location.pathname === '/' && document.readyState === 'complete'")
         yield where, session, node
         nursery.cancel_scope.cancel()
 
