@@ -102,6 +102,7 @@ def main() -> int:
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal sends Ctrl-C to the parent too, which decides
         with os.fdopen(os.dup(1), "wb") as output:
             os.dup2(2, 1)  # a designer's behaviour may print
+            sys.stdout = sys.stderr  # its own buffer would be written last, and pass for the reason of a failure
             output.write(f"{code_version()}\n".encode())
             with permanent_imports():
                 call = pickle.load(sys.stdin.buffer)  # noqa: S301 (from the parent)

@@ -65,7 +65,8 @@ def append(path, text):
     Path(path).write_text(Path(path).read_text() + text)
 
 
-def test_killed_run_costs_only_itself_and_the_sweep_resumes(run):
+def test_killed_run_costs_only_itself_and_the_sweep_resumes(run, monkeypatch):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)  # it would hide a print that arrives after the error
     for number, fate in enumerate(("", KILLED, "raise ValueError('a;=1+1')", KILLED)):
         Path(f"fate-{number}").write_text(fate)
     words = ("--option=away=0,10,20", "--seeds=2")
