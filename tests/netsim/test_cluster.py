@@ -39,6 +39,9 @@ IMPATIENT = {"DASK_DISTRIBUTED__COMM__TIMEOUTS__CONNECT": "1s"}
 
 @pytest.fixture(scope="module")
 def hub(tmp_path_factory):
+    probe = ["unshare", "--map-root-user", "--net", "--mount", "true"]
+    if (done := subprocess.run(probe, capture_output=True, text=True, check=False)).returncode:
+        pytest.skip(f"network and mount namespaces are unavailable: {done.stderr.strip()}")
     with closing(Cluster(tmp_path_factory.mktemp("cluster"))) as cluster:
         (cluster.folder / "mine.toml").write_text(REWARDS)
         (cluster.folder / "mine.py").write_text(BEHAVIOUR)

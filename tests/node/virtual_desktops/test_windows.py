@@ -154,6 +154,7 @@ async def test_dialog_is_moved_kept_in_view_and_closed_but_offers_no_menu(tmp_pa
         await program.has_size(420, 264)
 
 
+@pytest.mark.extended
 async def test_default_desktop_brings_windows_back_above_its_panel(tmp_path, monkeypatch):
     for name in ("HOME", "XDG_CONFIG_HOME", "XDG_RUNTIME_DIR"):
         monkeypatch.setenv(name, str(tmp_path))
