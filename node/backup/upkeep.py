@@ -39,6 +39,11 @@ def _backup_trigger(inputs: TriggerInputs) -> object:
     return inputs.sessions["closed"], inputs.disks(BACKUP_DISKS).targets, files, is_trial(inputs.home.backups)
 
 
+def _missed_disks(disks: Destinations, outcome: UpkeepOutcome) -> dict[str, str]:
+    missed = [] if outcome.result is None else [key for key in disks.targets if key not in outcome.result]
+    return {key: f"the disk at {key} was away during the backup: check its connection" for key in missed}
+
+
 def _is_backed_up_between(home: Home, after: int, until: int) -> bool:
     account = load_backup_status(home.backups)
     return after < account.made <= until and not account.trouble
@@ -76,6 +81,7 @@ BACKUP: Final = UpkeepJob(
     _back_up,
     _backup_trigger,
     probe=BACKUP_DISKS,
+    missed_disks=_missed_disks,
     is_done_between=_is_backed_up_between,
 )
 ERASURE: Final = UpkeepJob(

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -31,9 +32,14 @@ _NO_DISK: Final = "no backup disk is connected: connect one that `lucid-node bac
 
 
 def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks: FileChecks | None) -> UpkeepOutcome:
-    """Back up to every connected destination. Raises CommandError."""
+    """Back up to every connected destination. Raises CommandError.
+
+    The result has the keys of those that were connected both before and after it.
+    """
+    find_targets = partial(find_destinations, home.backups, home.config(), wall_ms())
     try:
         withdraw_wiped(BackupPaths.of(home))
+        before = find_targets().targets
         runs = back_up_connected(home, secrets, checks, progress=progress)
     except BackupRunningError as error:
         return UpkeepOutcome(waiting={"lock": str(error)})
@@ -47,7 +53,9 @@ def back_up_job(home: Home, secrets: Secrets, progress: ProgressCallback, checks
             log.warning("backup.incomplete", place=run.location, reason=run.result.faults[0])
         elif run.result:
             log.info("backup.made", place=run.location)
-    return UpkeepOutcome("; ".join(run.error for run in runs if run.error), {} if runs else {"disk": _NO_DISK})
+    problem = "; ".join(run.error for run in runs if run.error)
+    reached = [key for key in find_targets().targets if key in before]
+    return UpkeepOutcome(problem, {} if runs else {"disk": _NO_DISK}, reached)
 
 
 def check_job(

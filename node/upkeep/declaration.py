@@ -105,6 +105,8 @@ class UpkeepJob:
     needs_keys: bool = True
     probe: DiskProbe[Any] | None = None
     """The job waits for its first result, and has it repeated after each run."""
+    missed_disks: Callable[[Any, UpkeepOutcome], dict[str, str]] = lambda _disks, _outcome: {}
+    """Returns a message for each disk that the probe had found, but the run did not. The job waits for these."""
     interval_ms: int = DAY_MS
     """When it runs again although nothing has changed."""
     daemon_interval_ms: int | None = None

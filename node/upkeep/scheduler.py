@@ -4,7 +4,7 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from copy import deepcopy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
@@ -66,6 +66,8 @@ class JobRun:
     """A job that is running."""
 
     trigger: str
+    disks: Any = None
+    """The result of the job's probe on which the trigger is based."""
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     ended: trio.Event = field(default_factory=trio.Event)
     progress: tuple[int, int] = (0, 0)
@@ -219,7 +221,7 @@ class UpkeepScheduler:
                 with suppress(ValueError):
                     self.requested.remove(job)
                 note_start(self._state, job, self._now())
-                self.running[job] = JobRun(triggers.get(job, ""))
+                self.running[job] = JobRun(triggers.get(job, ""), job.probe and self._probed[job.probe])
                 nursery.start_soon(self._run_and_note, job)
 
     def _triggers(self) -> dict[UpkeepJob, str]:
@@ -253,6 +255,8 @@ class UpkeepScheduler:
             with run.scope:
                 await trio.lowlevel.checkpoint_if_cancelled()
                 outcome = self.outcomes[job] = await self.run_now(job, run)
+                # A disk that is back before the next probe leaves the trigger as it was.
+                outcome = replace(outcome, waiting=job.missed_disks(run.disks, outcome) | outcome.waiting)
                 note_end(self._home, self._state, job, run.trigger, outcome, self._now())
                 if outcome.problem:
                     self._log.warning("upkeep.failed", job=job.name, reason=outcome.problem)

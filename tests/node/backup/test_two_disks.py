@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from node.backup.passphrase import replace_passphrase
+from node.backup.upkeep import BACKUP, BACKUP_DISKS
 from node.backup.upkeep_jobs import back_up_job
 from node.cli import main
 from node.health.status import protection_status
@@ -45,6 +46,23 @@ def test_commands_reach_or_name_both_disks(machine: Machine, red: Path) -> None:
     machine.run("note", "last", "private")
     main(["--home", str(machine.path), "note", "last", "private", "--remove"])
     assert "snapshots keep the note" in machine.capsys.readouterr().out
+
+
+def test_job_reports_a_disk_that_was_away_at_its_start_or_end(machine: Machine, red: Path, tmp_path: Path) -> None:
+    probed, away = BACKUP_DISKS.find(machine.home, machine.home.config(), 0), tmp_path / "away"
+
+    def missed(move_from: Path, move_to: Path) -> list[str]:
+        outcome = back_up_job(
+            machine.home, machine.secrets, lambda *_: move_from.exists() and move_from.rename(move_to), None
+        )
+        return [*BACKUP.missed_disks(probed, outcome)]
+
+    assert missed(away, red) == []
+    machine.record()
+    assert missed(red, away) == [str(red)]
+    machine.record()
+    assert missed(away, red) == [str(red)]
+    assert missed(away, red) == []
 
 
 def test_wiped_disk_protects_nothing_until_the_advice_is_followed(machine: Machine, red: Path) -> None:

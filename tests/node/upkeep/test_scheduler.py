@@ -121,6 +121,16 @@ async def test_session_and_disk_start_work_within_two_minutes(world, autojump_cl
         assert await world.runs(BACKUP, 120) == await world.runs(ERASURE, 0) == [host]
 
 
+async def test_disk_that_was_away_between_two_probes_gets_its_backup(world, autojump_clock):
+    world.disks = Destinations(("blue", "green"), ("blue", "green"))
+    reached = [UpkeepOutcome(result=["red", "green"]), UpkeepOutcome(result=["blue", "green"])]
+    world.behaviour[BACKUP] = AsyncMock(side_effect=reached)
+    async with world.host(UpkeepHost.DAEMON):
+        assert len(await world.runs(BACKUP, 120)) == 2
+        assert await world.runs(BACKUP, 600) == []
+        assert upkeep_problems(world.home, UPKEEP.jobs, world.now()) == {}
+
+
 async def test_hung_and_crashing_jobs_starve_nothing(world, autojump_clock):
     world.home.write_settings({"search_index": True})
     world.sessions.update(closed=1, deleted=1)
