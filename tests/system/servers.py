@@ -6,12 +6,14 @@ import shlex
 import subprocess
 import sys
 from contextlib import ExitStack, asynccontextmanager, suppress
+from itertools import permutations
 from pathlib import Path
 
 import pytest
 import trio
 
 from node.appliance.access_units import ACCESS
+from node.runtime.nursery import bare_nursery
 from node.testbed.tor_browser import PREFERENCES
 from node.tor.control import TorCommandError, open_control
 from tests.system.booted import ROOT, USER, booted
@@ -168,21 +170,28 @@ class Visitor(TorWindow):
 @asynccontextmanager
 async def tor_browser(private_tor):
     settings = PREFERENCES | REAL_FOCUS | {"network.proxy.socks": f"file://{private_tor.socks[0]}"}
-    async with windowed("firefox", settings | {"dom.disable_beforeunload": True}) as window:
+    async with windowed("firefox", settings | {"dom.disable_beforeunload": True}) as window, bare_nursery() as nursery:
+        nursery.start_soon(_keep_relays_busy, private_tor)
         yield Visitor(window.page, window.display)
+        nursery.cancel_scope.cancel()
 
 
-async def choose_new_circuit(private_tor):
-    """Do what Tor Browser's "New Tor circuit for this site" does for the guest.
+async def _keep_relays_busy(private_tor):
+    """Send cells over every link between the relays and to the guest's tor, as other users do on the public network.
 
-    When an onion service's tor is killed, the guest's tor is not always told, and then sends every request into the
-    dead circuit. The service can do nothing about that, so the troubleshooting guide advises this.
+    If several circuits end at the same instant, a relay sends only the first DESTROY cell on each link. The others wait
+    for the link's next cell. In an idle network, the guest's tor would never learn that the owner's has stopped, and
+    would send every request into a dead circuit. Source: tor, circuitmux_append_destroy_cell.
     """
+    relays = [file.read_text().split()[1] for file in private_tor.folder.glob("*/fingerprint")]
+    assert relays
     async with open_control(private_tor.controls[0]) as control:
-        for words in map(str.split, (await control.info("circuit-status")).splitlines()):
-            if "HS_STATE=HSCR_JOINED" in words:
+        while True:
+            circuits = [await control.begin_circuit(link) for link in permutations(relays, 2)]
+            await trio.sleep(3)
+            for circuit in circuits:
                 with suppress(TorCommandError):  # it has closed in the meantime
-                    await control.close_circuit(words[0])
+                    await control.close_circuit(circuit)
 
 
 LOGIND = """

@@ -14,7 +14,7 @@ from tests.reservations import free_display
 from tests.system.booted import USER
 from tests.system.link_guest import LIVE
 from tests.system.manual import recipe
-from tests.system.servers import AS_OWNER, GUIDE, HOME, OWN_MACHINE, PHRASE, choose_new_circuit, server, tor_browser
+from tests.system.servers import AS_OWNER, GUIDE, HOME, OWN_MACHINE, PHRASE, server, tor_browser
 from tests.system.waiting import awaited
 
 __all__ = ["server"]
@@ -55,7 +55,6 @@ async def test_own_machine_is_reached_after_a_reboot_and_keeps_its_windows(serve
         tor = await server.run("pgrep", "-x", "tor")
         await server.run("kill", "-KILL", tor.strip())
         await server.published()
-        await choose_new_circuit(private_tor)
         await guest.sign_in(link, password)
         assert await shell("echo $kept") == "yes\n"
 
