@@ -11,7 +11,7 @@ from node.cli import parser
 from node.exits import UsageError
 
 SURFACE = Path(__file__).parents[1] / "released" / "surface.txt"
-SURFACE_LINES = {"0.3.0": 1625, "latest": None}
+SURFACE_LINES = {"0.3.0": 1625, "0.4.0": 1935, "latest": None}
 """Where each release ends in that file. A later option must not excuse the loss of an earlier abbreviation."""
 Command = tuple[str, ...]
 

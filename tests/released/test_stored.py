@@ -4,8 +4,11 @@
 legal hold, plus bundles, exported keys and each session's playback digest. It also contains the data directories of
 three nodes with their chain. From 7bd35fb on it adds a backup, a deleted session, a policy, an API token, a playable
 bundle and a guest's receipts. From c0da4dcd on it adds a node without a network, with timestamps, tiles, a search
-index, names and the administrative log, and from 38064ca7 on that node has devices for unattended access. `offered.txt`
-lists the released settings, metrics, `status --json` fields and API routes.
+index, names and the administrative log, and from 38064ca7 on that node has devices for unattended access. From b153a452
+on it has an excerpt and two named backup disks. The backups' `.lucid-reserve` files, which are only padding, are left
+out to keep each archive below 1 MB.
+
+`offered.txt` lists the released settings, metrics, `status --json` fields and API routes.
 """
 
 import contextlib
@@ -42,6 +45,7 @@ FIRST: Final = "b870cf2"
 LATER: Final = [path for path in DATA if not path.name.startswith(FIRST)]
 WITH_STANDALONE_NODE: Final = [path for path in LATER if not path.name.startswith("7bd35fb")]
 WITH_DEVICES: Final = [path for path in WITH_STANDALONE_NODE if not path.name.startswith("c0da4dcd")]
+WITH_EXCERPT_AND_DISKS: Final = [path for path in WITH_DEVICES if not path.name.startswith("38064ca7")]
 
 
 def release_of(path: Path) -> str:
@@ -151,15 +155,15 @@ def test_deletion_rewrites_a_released_snapshot(stored: Path) -> None:
 def test_released_timestamps_tiles_search_index_names_and_log_open(stored: Path) -> None:
     solo = stored / "solo"
     ours = ("--home", solo / "home", "--passphrase-file", stored / "owner" / "passphrase")
-    for subject in ("last", solo / "auditor.html"):
+    session = run_cli(*ours, "sessions")["sessions"][0]["session"]
+    for subject in (session, solo / "auditor.html"):
         assert run_cli(*ours, "verify", subject, "--timestamp-root", solo / "roots.pem", "--require", "timestamped")
     run_cli(*ours, "verify", "log")
-    session = run_cli(*ours, "sessions")["sessions"][0]["session"]
     assert session in str(run_cli(*ours, "search", "marmalade", "--kind", "screen"))
     run_cli(*ours, "search", "--index")
     assert session in str(run_cli(*ours, "search", "marmalade", "--kind", "screen"))
     assert "Front desk" in str(run_cli(*ours, "name"))
-    run_cli(*ours, "extract", "last", "--sharp", "--out", stored / "sharp.mp4")
+    run_cli(*ours, "extract", session, "--sharp", "--out", stored / "sharp.mp4")
     assert (stored / "sharp.mp4").stat().st_size
     assert run_cli(*ours, "verify", stored / "owner" / "visit.mp4")["valid"]
 
@@ -169,6 +173,20 @@ def test_released_devices_keep_their_links(stored: Path) -> None:
     ours = ("--home", stored / "solo" / "home", "--passphrase-file", stored / "owner" / "passphrase")
     links = [run_cli(*ours, "access", "link", device)["link"] for device in ("laptop", "phone")]
     assert links == (stored / "solo" / "links.txt").read_text().split()
+
+
+@pytest.mark.parametrize("stored", WITH_EXCERPT_AND_DISKS, ids=release_of, indirect=True)
+def test_released_excerpt_verifies_and_named_disks_restore(stored: Path) -> None:
+    solo, opens = stored / "solo", ("--passphrase-file", stored / "owner" / "passphrase")
+    ours = ("--home", solo / "home", *opens)
+    auditor = ("--home", stored / "nobody", "--passphrase-file", stored / "owner" / "playable.passphrase")
+    assert run_cli(*auditor, "verify", solo / "excerpt.html", "--excerpt")["valid"]
+    disks = [row["name"] for row in run_cli(*ours, "backup", "destinations")["destinations"]]
+    assert sorted(disks) == ["Blue", "Green"]
+    session = run_cli(*ours, "sessions")["sessions"][0]["session"]
+    for disk in disks:
+        run_cli(*ours, "backup", "restore", stored / disk, "--from", solo / disk, "--trial")
+        assert run_cli("--home", stored / disk, *opens, "verify", session)["valid"]
 
 
 async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path) -> None:
