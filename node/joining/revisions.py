@@ -37,14 +37,14 @@ _BY_VOTERS: Final = "a voter proposes new ones with `lucid-node network upgrade 
 def next_revision(
     home: Home, terms: NetworkTerms, name: str, bootstrap: tuple[BootstrapNode, ...] = ()
 ) -> NetworkTerms:
-    """Return the revision that follows the file `name`, with new bootstrap nodes if any. Raises UsageError."""
+    """Return the revision after the file `name` and this node's, with any new bootstrap nodes. Raises UsageError."""
     _check_revisable(home, terms, name)
     held = joined_network(home)
     known = (terms, held) if held is not None and held.network == terms.network else (terms,)
     if bootstrap and any(one.amendment and one.amendment.bootstrap for one in known):
         raise UsageError(f"the voters have chosen the bootstrap nodes, so only they can change them: {_BY_VOTERS}")
-    now = wall_ms()
-    return replace(terms, sequence=terms.sequence + 1, issued=now, bootstrap=bootstrap or terms.bootstrap)
+    newest = max(known, key=lambda revision: revision.sequence)
+    return replace(newest, sequence=newest.sequence + 1, issued=wall_ms(), bootstrap=bootstrap or newest.bootstrap)
 
 
 def write_revision(terms: NetworkTerms, out: Path, unlock_identity: Callable[[], KeyPair]) -> FetchedNetwork:
@@ -61,6 +61,22 @@ def write_revision(terms: NetworkTerms, out: Path, unlock_identity: Callable[[],
         revision = FetchedNetwork(sign_terms(terms, identity), terms)
         file.write(revision.text.encode())
     return revision
+
+
+def install_own_revision(home: Home, revision: FetchedNetwork, name: str) -> bool:
+    """Install what this node has just signed, so that its next change builds on it, and return whether it did.
+
+    A revision that changes more than the bootstrap nodes waits for `network update`, because payout accounts, for
+    example, cannot be taken back. Raises CommandError.
+    """
+    held, terms = joined_network(home), revision.terms
+    if held is None:
+        return False
+    expected = replace(held, sequence=terms.sequence, issued=terms.issued, bootstrap=terms.bootstrap)
+    if unamended(terms) != unamended(expected):
+        return False
+    install_revision(home, FetchedNetwork(*with_amendment(revision.signed, held)), name)
+    return True
 
 
 def install_revision(home: Home, revision: FetchedNetwork, name: str) -> NetworkTerms:

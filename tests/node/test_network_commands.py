@@ -84,7 +84,9 @@ def test_update_cannot_change_existing_payout_accounts(typed: Typed, tmp_path: P
     assert typed("b", "network", "update", paying)[0] == 0
     shown = [typed("b", "network", "show", file)[1]["treasury"] for file in (first, paying)]
     assert shown == [None, format_address(PAYOUTS.treasury)]
+    assert typed("a", "network", "join", first)[0] == 0
     assert typed("a", "network", "revise", paying, "--out", later)[0] == 0
+    assert joined_network(Home(tmp_path / "a")) == terms, "only `network update` installs payout accounts"
     poor.write_text(write_file(seal_terms(replace(terms, sequence=4), author), []))
     code, _, error = typed("b", "network", "update", poor)
     assert (code, "changes the network's payout accounts" in error) == (2, True), error
@@ -98,6 +100,27 @@ def test_revise_keeps_bootstrap_addresses_by_default(typed: Typed, tmp_path: Pat
     assert code == 0, error
     assert revised["sequence"] == made["sequence"] + 1
     assert revised["bootstrap"] == made["bootstrap"] != []
+
+
+@pytest.mark.parametrize("change", ["upgrade --copies 4 --yes", "upgrade --copies 6 --yes", "revise first"])
+def test_authors_next_change_builds_on_its_revision(change, typed, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    old, new = "/ip4/127.0.0.1/tcp/7001", "/ip4/127.0.0.1/tcp/7002"
+    for node, command in (
+        ("a", f"create club --mode devnet --transport loopback --bootstrap {old} --out first"),
+        ("a", "join first"),
+        ("b", "join first"),
+        ("a", f"revise first --bootstrap {new} --out second"),
+        ("b", "update second"),
+        ("a", f"{change} --out third"),
+        ("b", "update third"),
+        ("a", "update third"),
+    ):
+        code, _, error = typed(node, "network", *command.split())
+        assert code == 0, (command, error)
+    held = joined_network(Home(tmp_path / "b"))
+    assert (held.sequence, held.bootstrap[0].addresses) == (3, (new,))
+    assert joined_network(Home(tmp_path / "a")) == held
 
 
 def test_revise_by_another_node_names_the_author_and_the_alternative(typed: Typed, tmp_path: Path) -> None:

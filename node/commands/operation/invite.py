@@ -34,7 +34,7 @@ def invite(_args: argparse.Namespace, home: Home, console: Console) -> int:
     own, peers = (status["addresses"], status["peers"]) if status else ([], [])
     invitation, others = create_invitation(home, terms, own, peers)
     link = invitation.text()
-    console.say(f"Send this invitation to {terms.genesis.name}. The new member runs:")
+    console.say(f"Send this invitation to the person who should join {terms.genesis.name}. The new member runs:")
     console.say(f"  lucid-node network join {link}")
     console.draw(lambda columns: render_qr(link.upper(), columns))  # capitals make a smaller code
     if others:

@@ -33,7 +33,7 @@ from node.joining.enrolment import (
     needs_move,
     remember_invitation,
 )
-from node.joining.revisions import install_revision, next_revision, write_revision
+from node.joining.revisions import install_own_revision, install_revision, next_revision, write_revision
 from node.joining.updating import find_update, install_update
 from node.network_spec import parameters
 from node.network_spec.credit_limit import CREDIT_LIMIT, explain_offer
@@ -136,8 +136,11 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
     )
     if not home.network.exists():
         console.say(f"This node has not joined yet: run `lucid-node network join {name}`.")
-    elif terms.sequence > 1:
-        console.say(f"Nodes that have joined already run `lucid-node network update {name}`.")
+    elif install_own_revision(home, revision, str(out)):
+        console.say(f"This node has installed it. The other members run `lucid-node network update {name}`.")
+        follow_revision(home, console)
+    else:
+        console.say(f"This node has not installed it: run `lucid-node network update {name}` on every member.")
     _show(revision, console, {"out": str(out)})
     return DONE
 
