@@ -201,9 +201,9 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
             return NO
     changed = change_device(home, args.name, change)
     device = changed.device
-    until = f" until {format_time(device.expires)}" if device.expires else ""
+    until = f" (until {format_time(device.expires)})" if device.expires else ""
     console.say(
-        f"Changed “{device.name}”. It may use{until}: {', '.join(device.rights) or 'nothing, only watch'}.",
+        f"Changed “{device.name}”. It may use: {', '.join(device.rights) or 'nothing, only watch'}{until}.",
         "Its link and its files stay. Whatever it has gained applies from its next visit.",
     )
     if args.idle is not None:
@@ -299,6 +299,8 @@ def run_confirm(args: argparse.Namespace, home: Home, console: Console) -> int:
     names = [record.find(name).name for name in args.name]  # a mistyped name changes nothing
     for name in names:
         console.say(f"“{confirm_device(home, name).name}” may sign in.")
+    if not home.access_on.exists():
+        console.say(describe_state(access_overview(home)))
     console.result({"confirmed": names})
     return DONE
 

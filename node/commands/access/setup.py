@@ -170,8 +170,8 @@ def _device_request(args: argparse.Namespace, home: Home, console: Console) -> D
 
 def _print_device(console: Console, home: Home, added: AddedDevice) -> dict[str, object]:
     device = added.device
-    until = f" until {format_time(device.expires)}" if device.expires else ""
-    console.say(f"Added “{device.name}”. It may use{until}: {', '.join(device.rights) or 'nothing, only watch'}.")
+    until = f" (until {format_time(device.expires)})" if device.expires else ""
+    console.say(f"Added “{device.name}”. It may use: {', '.join(device.rights) or 'nothing, only watch'}{until}.")
     print_link(console, device, added.link)
     fields = link_fields(device, added.link) | print_secrets(console, added)
     fields["home"] = directory = sandbox_home(home, device)

@@ -84,6 +84,9 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         console.say(f"{format_count(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
     if target.network.exists():
         console.say("If this node is a voter, it waits before it votes again: start it, and see `lucid-node status`.")
+    if target.access.exists():
+        command = f"lucid-node access --home {shell_word(target.path)}"
+        console.say(f"Unattended access is off, and its devices are suspended. For the next steps, run: {command}")
     _mention_trial(target, console)
     remedy = "choose an earlier snapshot from `lucid-node backup list` with --snapshot, and copy the file from there"
     damaged = (f"{file} was damaged when it was backed up: {remedy}" for file in find_restorable_damage(target.path))

@@ -129,7 +129,10 @@ def test_restore_keeps_the_address_and_suspends_every_device(home, run, tmp_path
     (tmp_path / "phrase").write_text("correct horse battery\n")
     secret = "--passphrase-file", tmp_path / "phrase"
     run("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", secret[1])
-    run("backup", "restore", restored, "--from", tmp_path / "backup", "--keys", tmp_path / "keys", *secret)
+    restore = "backup", "restore", restored, "--from", tmp_path / "backup", "--keys", tmp_path / "keys", *secret
+    for words in (("--home", home.path, *restore), ("--home", restored, "access")):
+        assert main([*map(str, words)]) == 0
+        assert "Unattended access is off" in capsys.readouterr().out
 
     def there(*words):
         capsys.readouterr()
@@ -140,8 +143,9 @@ def test_restore_keeps_the_address_and_suspends_every_device(home, run, tmp_path
     assert (listing["on"], listing["address"]) == (False, kept.link.address)
     assert [row["state"] for row in listing["devices"]] == ["suspended"] * 2
     assert not (restored / "access.local").exists()
+    main(["--home", str(restored), "access", "confirm", "kept"])
+    assert "Unattended access is off" in capsys.readouterr().out
     there("access", "on", "--no-service")
-    there("access", "confirm", "kept")
     assert {row["name"]: row["state"] for row in there("access")["devices"]} == {
         "kept": "active",
         revoked.device.name: "suspended",
