@@ -25,6 +25,7 @@ with permanent_imports():
     from netsim.engine.checks import NO_EFFECT, FaultsTook
     from netsim.engine.faults import Plan, describe_late_fault, format_fault, late_faults, without_empty_field
     from netsim.engine.replay import Recipe
+    from netsim.engine.world import EPOCH
     from netsim.forecast import groups
     from netsim.network_rules import describe_network, describe_voters
     from netsim.replicas.holder import Arrive, Enter, Strike
@@ -49,7 +50,7 @@ with permanent_imports():
     from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
     from node.overlay.replica_protocol.host_messages import Place
     from node.runtime import entrypoint
-    from node.text.console import Console
+    from node.text.console import Console, format_count, span
 
 HELD = 0
 BROKE = 1
@@ -263,8 +264,9 @@ def replay(args: argparse.Namespace) -> int:
     if args.json:
         Console(as_json=True).result(result)
     else:
+        elapsed, where = span(broken.now - EPOCH), "" if broken.node < 0 else f" on node {broken.node}"
         Console().say(
-            f"{kept.recipe.scenario}, seed {kept.recipe.seed}: reproduced the same violation at {broken.now}:",
+            f"{kept.recipe.scenario}, seed {kept.recipe.seed}: reproduced the same violation{where} after {elapsed}:",
             f"  {broken.check}: {broken.sentence}",
         )
         if out is not None:
@@ -402,7 +404,9 @@ def safety(args: argparse.Namespace) -> int:
     }
     outcomes = [f"{len(broken)} BROKEN"] if broken else []
     outcomes += [PHRASES[INCOMPLETE if failed else INTERRUPTED]] if is_partial else []
-    heading = f"{len(finished):,} clubs from seed {args.seed}: {'; '.join(outcomes) or 'every invariant held'}"
+    heading = (
+        f"{format_count(len(finished), 'club')} from seed {args.seed}: {'; '.join(outcomes) or 'every invariant held'}"
+    )
     _print(result, [heading, *(f"  {count:>7,} {what}" for what, count in happened.items())], as_json=args.json)
     return _exit_code(result)
 

@@ -118,7 +118,7 @@ def _describe_parameter(name: str) -> str:
 def example(scenario: Scenario) -> str:
     """Return a scenario file with every option at its default, and one commented-out fault of each kind."""
     lines = [
-        "# A scenario file for `lucid-netsim run FILE.toml`. Every line is optional and shows the default.",
+        "# A scenario file for `lucid-netsim run FILE.toml`. The lines after `base` are optional defaults.",
         f'base = "{scenario.name}"',
         f"nodes = {scenario.nodes}",
         f"minutes = {scenario.minutes}",

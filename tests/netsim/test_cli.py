@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import re
 import signal
 import subprocess
 import sys
@@ -210,6 +211,8 @@ def test_failure_is_shrunk_saved_and_replays_exactly(
     result = json.loads(capsys.readouterr().out)
     assert result["digest"] == kept.digest
     assert result["sentence"] == kept.broken.sentence
+    assert main(["replay", str(path)]) == 1
+    assert re.search(rf"violation on node {kept.broken.node} after \d\d minutes:", capsys.readouterr().out)
 
 
 @pytest.mark.component
