@@ -242,7 +242,9 @@ async def test_running_node_adopts_storage_terms_beside_a_member_that_cannot(fol
     async with AsyncExitStack() as daemons:
         for number in range(5):
             await daemons.enter_async_context(homes.daemon(number))
-        before = await homes.until(0, lambda status: status["holders_current"] + status["holders_outdated"] == 4)
+        await homes.until(0, lambda status: status["holders_current"] + status["holders_outdated"] == 4)
+        # Placement learns of new holders in batches, a few seconds after the status counts them.
+        before = await homes.until(0, lambda status: status["copies_wanted"] >= 3)
         assert before[-1]["copies_wanted"] == 3
         await typed(homes.path(0), "network", "upgrade", "--rules", "2", "--copies", "5", "--yes", "--out", upgraded)
         await homes.until(0, lambda status: status["copies_wanted"] == 4)
