@@ -67,11 +67,13 @@ MEASURING: Final = (
     "tests/node/sessions/test_holder_audits.py",
     "tests/system/test_crash.py",
     "tests/system/test_day.py",
+    "tests/system/test_devnet.py",
     "tests/system/test_devnet_trial.py",
     "tests/system/test_stalled_work.py",
+    "tests/system/test_traffic.py",
     "tests/system/test_workday.py",
 )
-"""The files whose long tests measure delays or keep to a timetable. Each runs alone, after all the others."""
+"""The files whose long tests measure delays or rates, or keep to a timetable. Each runs alone, after all the others."""
 
 COVERED: Final = ("tests/consensus", "tests/vectors")
 """The tests that must reach every branch of `consensus`."""
