@@ -336,7 +336,15 @@ class Firefox(Browser):
 
     async def show(self, page: Path | str) -> None:
         url = page if isinstance(page, str) else page.as_uri()
-        await self._of_tab("browsingContext.navigate", url=url, wait="complete")
+        await self._load("browsingContext.navigate", url=url)
+
+    async def _load(self, method: str, **arguments: Any) -> None:
+        """Navigate, and wait until the page has loaded.
+
+        Firefox takes any `history.replaceState` for the end of a navigation, even one by the page that it is leaving.
+        """
+        await self._of_tab(method, wait="complete", **arguments)
+        await awaited("loaded page", lambda: self._value_of("document.readyState === 'complete'"))
 
     async def preload(self, function: str) -> None:
         """Call a JavaScript function in every later page before its own scripts, as an extension can."""
@@ -356,15 +364,17 @@ class Firefox(Browser):
         return event == question
 
     async def text_without_scripts(self) -> str:
-        """Return the visible text of a page in which JavaScript is off, so that no promise is ever settled."""
+        """Return the visible text of a page in which JavaScript is off."""
+        return str(await self._value_of("document.body.innerText"))
+
+    async def _value_of(self, expression: str) -> Any:
+        """Return a primitive value. Unlike `run`, this needs no promise, which never settles if JavaScript is off."""
         target = {"context": self._tab}
-        said = await self._tell(
-            "script.evaluate", expression="document.body.innerText", target=target, awaitPromise=False
-        )
-        return str(said["result"]["value"])
+        said = await self._tell("script.evaluate", expression=expression, target=target, awaitPromise=False)
+        return said["result"]["value"]
 
     async def reload(self) -> None:
-        await self._of_tab("browsingContext.reload", wait="complete")
+        await self._load("browsingContext.reload")
 
     async def choose(self, field: str, *files: Path) -> None:
         view = f"{_FRAME}?.contentWindow ?? window"

@@ -35,7 +35,8 @@ SIZE = """const loaded = [...performance.getEntriesByType("navigation"), ...perf
 return [loaded.length, loaded.reduce((sum, one) => sum + one.transferSize, 0)]"""
 PHONE = 360, 740
 PAGE_FIT = """const root = document.documentElement
-return [location.pathname, !!document.querySelector("h1"), root.scrollWidth - root.clientWidth]"""
+const status = performance.getEntriesByType("navigation")[0].responseStatus
+return [location.pathname, status, !!document.querySelector("h1"), root.scrollWidth - root.clientWidth]"""
 PAGES = (
     "/",
     "/history",
@@ -171,7 +172,7 @@ async def _check_on_phone(tab: Browser, where: str, pages: list[str]) -> None:
     for page in pages:
         await tab.show(where + page)
         shown[page] = await tab.run(PAGE_FIT)
-    assert shown == {page: [page, True, 0] for page in pages}
+    assert shown == {page: [page, 200, True, 0] for page in pages}
     await tab.resize(*DESKTOP)
 
 
