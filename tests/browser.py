@@ -368,7 +368,7 @@ class Firefox(Browser):
         return str(await self._value_of("document.body.innerText"))
 
     async def _value_of(self, expression: str) -> Any:
-        """Return a primitive value. Unlike `run`, this needs no promise, which never settles if JavaScript is off."""
+        """Return a BiDi value. Unlike `run`, this needs no promise, which never settles if JavaScript is off."""
         target = {"context": self._tab}
         said = await self._tell("script.evaluate", expression=expression, target=target, awaitPromise=False)
         return said["result"]["value"]
@@ -378,8 +378,7 @@ class Firefox(Browser):
 
     async def choose(self, field: str, *files: Path) -> None:
         view = f"{_FRAME}?.contentWindow ?? window"
-        said = await self._tell("script.evaluate", expression=view, target={"context": self._tab}, awaitPromise=False)
-        context = said["result"]["value"]["context"]
+        context = (await self._value_of(view))["context"]
         nodes = await self._tell(
             "browsingContext.locateNodes", context=context, locator={"type": "css", "value": field}
         )
