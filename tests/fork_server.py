@@ -121,9 +121,9 @@ def _heritage(environment):
 class Server:
     """This process's connection to its server."""
 
-    def __init__(self, pid, connection):
+    def __init__(self, pid, connection, environment):
         self.pid, self._connection = pid, connection
-        self.heritage = _heritage(os.environb)
+        self.heritage = _heritage(environment)
         self.is_paused = False
         self._lock = threading.Lock()
 
@@ -183,21 +183,37 @@ def _fork_or_exec(*arguments):
     return _fork_exec(*arguments)
 
 
-def _connect(pid, connection):
+def _connect(pid, connection, environment):
     global _server
-    _server = Server(pid, connection)
+    _server = Server(pid, connection, environment)
     subprocess._fork_exec = _fork_or_exec
     return _server
 
 
-def start():
+def start(**variables):
     """Start and return this process's server. It imports Lucid at the first request, and ends with this process."""
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
-        nowhere = subprocess.DEVNULL
-        process = subprocess.Popen([sys.executable, "-P", __file__], stdin=theirs, stdout=nowhere, stderr=nowhere)
+        streams = {"stdin": theirs, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+        environment = os.environb | {os.fsencode(name): os.fsencode(value) for name, value in variables.items()}
+        process = subprocess.Popen([sys.executable, "-P", __file__], env=environment, **streams)
     process.returncode = 0  # `Server.stop` waits for it instead
-    return _connect(process.pid, ours)
+    return _connect(process.pid, ours, environment)
+
+
+@contextmanager
+def serving(**variables):
+    """During the block, fork only the programs that have these start-up variables, such as a PYTHONPATH.
+
+    Their server has to import Lucid again, which pays off after about five starts.
+    """
+    global _server
+    usual, server = _server, start(**variables)
+    try:
+        yield
+    finally:
+        _server = usual
+        server.stop()
 
 
 @contextmanager
@@ -320,7 +336,7 @@ def _become_program(request, files, caller):
     connection = max(request.numbers) + 1
     _place_files(dict(zip(request.numbers, files, strict=True)) | {connection: ours.detach()})
     os.set_inheritable(connection, False)
-    _connect(server, socket.socket(fileno=connection))
+    _connect(server, socket.socket(fileno=connection), request.environment)
     _open_streams()
     signal.pthread_sigmask(signal.SIG_SETMASK, request.blocked_signals)
     return request.words

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pipeline.programs import python_command
-from tests.fork_server import PACKAGES, ROOT, parse_command, real_starts
+from tests.fork_server import PACKAGES, ROOT, parse_command, real_starts, serving
 from tests.system.waiting import wait_blocking
 
 pytestmark = pytest.mark.component
@@ -107,6 +107,19 @@ def test_other_start_up_settings_get_a_real_start(variable):
         surroundings(process.pid)
         assert not is_fork(process.pid)
         process.kill()
+
+
+def test_second_server_forks_programs_with_its_settings():
+    def is_forked(**variables):
+        with subprocess.Popen(WAITING, stdin=subprocess.PIPE, env=os.environ | variables) as process:
+            surroundings(process.pid)
+            result = is_fork(process.pid)
+            process.kill()
+        return result
+
+    with serving(PYTHONHASHSEED="7"):
+        assert (is_forked(PYTHONHASHSEED="7"), is_forked()) == (True, False)
+    assert is_forked()
 
 
 @pytest.mark.real_start

@@ -35,7 +35,9 @@ from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
 from node.home.data_directory import Home
 from pipeline.child import child
-from tests.released.archives import CLOCK_SHIFT, unpack_data
+from tests.fork_server import serving
+from tests.released.archives import unpack_data
+from tests.system.machine_clocks import MachineClocks
 
 pytestmark = pytest.mark.system
 DATA = sorted(Path(__file__).parent.glob("*.tar.zst"))
@@ -189,18 +191,25 @@ def test_released_excerpt_verifies_and_named_disks_restore(stored: Path) -> None
         assert run_cli("--home", stored / disk, *opens, "verify", session)["valid"]
 
 
-async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path) -> None:
+@pytest.fixture(scope="module")
+def clocks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MachineClocks]:
+    """Clocks to set back, because nodes process empty epochs one by one. Their programs share a fork server."""
+    clocks = MachineClocks(tmp_path_factory.mktemp("released") / "clocks")
+    with serving(PYTHONPATH=clocks.folder):
+        yield clocks
+
+
+async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path, clocks: MachineClocks) -> None:
     network = stored / "network"
     away_s = int(time.time() - (network / "0" / "log").stat().st_mtime) - 3_600
-    (stored / "sitecustomize.py").write_text(CLOCK_SHIFT.format(away_s=away_s))
+    clocks.set_wrong_by(-away_s)
     before = int((stored / "owner" / "head_slot").read_text())
     anchored = (stored / "owner" / "anchored").read_text().strip()
     has_api = FIRST not in stored.name
     if has_api:
         shutil.copytree(stored / "owner" / "home" / "web", network / "0" / "web")
         Home(network / "0").write_settings({"web_listen": f"unix:{stored / 'web.sock'}"})
-    clock = ["env", f"PYTHONPATH={stored}"]
-    words = [*clock, sys.executable, "-P", "-m", "node", "devnet", "--nodes", "3", "--transport", "loopback"]
+    words = [*clocks.prefix, sys.executable, "-P", "-m", "node", "devnet", "--nodes", "3", "--transport", "loopback"]
     with (network / "said").open("wb") as log:
         async with child(
             [*words, "--dir", str(network)],

@@ -52,6 +52,7 @@ class MachineClocks:
         (folder / "offsets").write_bytes(bytes(3 * 8))
         with (folder / "offsets").open("r+b") as file:
             self._offsets_ns = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
+        self.folder: Final = folder
         self.prefix: Final = ("env", f"PYTHONPATH={folder}")
 
     def set_wrong_by(self, seconds: int) -> None:
