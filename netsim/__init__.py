@@ -8,6 +8,4 @@
 The daemon imports nothing from this package, and a state machine cannot detect that it is being simulated.
 """
 
-from consensus.module_aliases import install
-
-install()
+import node  # noqa: F401 - it makes the other packages and the module paths of earlier releases importable

@@ -37,7 +37,7 @@ with permanent_imports():
     from netsim.results.run import RESULT
     from netsim.results.verdict import INCOMPLETE, INTERRUPTED, PHRASES, describe_evidence
     from netsim.runs.batches import run_batches, summarize_batch, summarize_sweep
-    from netsim.runs.executor import Workers
+    from netsim.runs.executor import Workers, pip_install_command
     from netsim.runs.reading import command_of, describe_unsimulated, read_run
     from netsim.runs.safety_search import ClubSettings, search
     from netsim.runs.single import FinishedRun, command_errors, replay_path, simulate
@@ -244,7 +244,7 @@ def _print_result(numbers: dict[str, Any], lines: list[str], out: Path | None, *
 
 def _png_note() -> list[str]:
     """Return a note that explains why there are no PNG files, if Pillow is missing."""
-    fix = f"the charts are available as SVG; for PNG, run {sys.executable} -m pip install pillow"
+    fix = f"the charts are available as SVG; for PNG, run {pip_install_command('pillow')}"
     return [] if can_draw() else [f"  no PNG files because Pillow is not installed: {fix}"]
 
 

@@ -7,11 +7,13 @@ starts the child and waits for it, so the results are the same.
 import os
 import pickle
 import shlex
+import sys
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
+from importlib.util import find_spec
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple, Protocol
 
@@ -86,13 +88,20 @@ def cores() -> int:
     return len(os.sched_getaffinity(0))
 
 
+def pip_install_command(requirement: str) -> str:
+    """Return the shell command that adds a Python package to this environment. Those of uv have no pip."""
+    if find_spec("pip"):
+        return shlex.join(python_command("pip", "install", requirement))
+    return shlex.join(["uv", "pip", "install", "--python", sys.executable, requirement])
+
+
 def _open_pool(workers: Workers) -> RunPool:
     if workers.cluster is None:
         return LocalPool(workers.jobs or cores())
     try:
         from netsim.runs.cluster import ClusterPool
     except ImportError as error:
-        install = shlex.join(python_command("pip", "install", "dask[distributed]"))
+        install = pip_install_command("dask[distributed]")
         raise UnavailableError(f"--cluster requires Dask, from Lucid's extra `cluster`: run {install}") from error
     return ClusterPool(workers.cluster)
 
