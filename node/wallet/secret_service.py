@@ -1,54 +1,76 @@
 """One entry for each data directory in the desktop's keyring, such as GNOME Keyring or KWallet.
 
-No function opens a dialog or takes longer than TIMEOUT_S, because nobody may be there to answer.
+Any operation may return a prompt, and only running it reveals whether it has a dialog: an open KWallet and KeePassXC
+complete theirs silently. Nobody may be there to answer a dialog, so every wait has a deadline.
 
 Source: the Secret Service API, freedesktop.org.
 """
 
 import hashlib
-import socket
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 import secretstorage
-from jeepney import DBusErrorResponse, HeaderFields, Message
+from jeepney import DBusAddress, DBusErrorResponse, HeaderFields, MatchRule, Message, message_bus, new_method_call
 from jeepney.bus import get_bus
 from jeepney.io.blocking import DBusConnection, prep_socket
+from jeepney.wrappers import unwrap_msg
+from secretstorage.dhcrypto import Session
 
 from node.exits import ErrorId, UnavailableError
 from node.home.data_directory import session_bus
 
 TIMEOUT_S: Final = 5.0
+PROMPT_S: Final = 60.0
+"""How long the owner has to answer a dialog of the keyring."""
+_SERVICE: Final = "org.freedesktop.secrets"
+_PROMPT: Final = "org.freedesktop.Secret.Prompt"
+_refused = set[Path]()
+"""The data directories whose entry the owner has not unlocked when asked. Polling must not ask again and again."""
 
 
-class _SilentConnection(DBusConnection):  # type: ignore[misc]  # jeepney has no types
-    """A connection with a deadline, which refuses to show prompts. SecretStorage would wait for either for ever."""
+class _TimedConnection(DBusConnection):  # type: ignore[misc]  # jeepney has no types
+    """A connection with a deadline for each call and prompt. SecretStorage would wait for either for ever."""
 
-    def __init__(self, bus: socket.socket, deadline: float) -> None:
-        self._deadline = deadline
-        super().__init__(bus)
+    _prompt = ""
+    """The path of the running prompt, if any."""
 
     def receive(self, *, timeout: float | None = None) -> Message:
         del timeout
-        if (remaining := self._deadline - time.monotonic()) <= 0:
+        with suppress(TimeoutError):
+            if (remaining := self._deadline - time.monotonic()) > 0:
+                message = super().receive(timeout=remaining)
+                if message.header.fields.get(HeaderFields.path) == self._prompt and message.body[:1] == (True,):
+                    raise secretstorage.LockedException  # dismissed; SecretStorage would insist on a result
+                return message
+        if not self._prompt:
             raise TimeoutError
-        return super().receive(timeout=remaining)
+        self.send(new_method_call(DBusAddress(self._prompt, _SERVICE, _PROMPT), "Dismiss"))
+        raise secretstorage.LockedException
 
     def send_and_get_reply(self, message: Message, *, timeout: float | None = None) -> Message:
-        if message.header.fields.get(HeaderFields.member) == "Prompt":
+        fields = message.header.fields
+        is_prompt = fields[HeaderFields.member] == "Prompt"
+        # GNOME Keyring returns a prompt only for a dialog, and that dialog takes over the whole screen.
+        if is_prompt and self._owner("org.gnome.keyring") == self._owner(_SERVICE):
             raise secretstorage.LockedException
+        self._prompt = fields[HeaderFields.path] if is_prompt else ""
+        self._deadline = time.monotonic() + (PROMPT_S if is_prompt else TIMEOUT_S)
         return super().send_and_get_reply(message, timeout=timeout)
+
+    def _owner(self, name: str) -> object:
+        return self.send_and_get_reply(message_bus.GetNameOwner(name)).body
 
 
 @contextmanager
 def _connection() -> Iterator[DBusConnection]:
-    deadline = time.monotonic() + TIMEOUT_S
     try:
-        with prep_socket(get_bus(session_bus()), timeout=TIMEOUT_S) as bus, _SilentConnection(bus, deadline) as silent:
-            yield silent
+        with prep_socket(get_bus(session_bus()), timeout=TIMEOUT_S) as bus, _TimedConnection(bus) as connection:
+            connection.send_and_get_reply(message_bus.AddMatch(MatchRule(sender=_SERVICE, interface=_PROMPT)))
+            yield connection
     except secretstorage.LockedException as error:
         raise UnavailableError(
             "the desktop's keyring is locked: unlock it in your password manager, such as Passwords and Keys",
@@ -62,6 +84,16 @@ def _connection() -> Iterator[DBusConnection]:
         ) from error
 
 
+def _open_session(connection: DBusConnection) -> Session:
+    """Open a plain session. About one encrypted session in 200 garbles the secret with KWallet 6.13."""
+    session = Session()
+    service = DBusAddress("/org/freedesktop/secrets", _SERVICE, "org.freedesktop.Secret.Service")
+    call = new_method_call(service, "OpenSession", "sv", ("plain", ("s", "")))
+    _, session.object_path = unwrap_msg(connection.send_and_get_reply(call))
+    session.encrypted = False
+    return session
+
+
 def _attributes(directory: Path) -> dict[str, str]:
     return {"application": "lucid-node", "directory": hashlib.sha256(bytes(directory.resolve())).hexdigest()}
 
@@ -70,18 +102,34 @@ def store_secret(directory: Path, secret: bytes) -> None:
     """Create or replace a data directory's entry in the default keyring. Raises UnavailableError."""
     label = f"Lucid: unlocks the keys in {bytes(directory.resolve()).decode(errors='replace')}"
     with _connection() as connection:
-        secretstorage.Collection(connection).create_item(label, _attributes(directory), secret, replace=True)
+        keyring = secretstorage.Collection(connection, session=_open_session(connection))
+        if keyring.is_locked():
+            keyring.unlock()
+        keyring.create_item(label, _attributes(directory), secret, replace=True)
 
 
 def load_secrets(directory: Path) -> list[bytes]:
-    """Return a data directory's entries in the unlocked keyrings. Raises UnavailableError."""
+    """Return those entries of a data directory that can be unlocked. Raises UnavailableError."""
     with _connection() as connection:
-        entries = secretstorage.search_items(connection, _attributes(directory))
-        return [entry.get_secret() for entry in entries if not entry.is_locked()]
+        return [entry.get_secret() for entry in _unlocked_entries(connection, directory)]
 
 
 def delete_secrets(directory: Path) -> None:
-    """Delete a data directory's entries. Raises UnavailableError."""
+    """Delete those entries of a data directory that can be unlocked. Raises UnavailableError."""
     with _connection() as connection:
-        for entry in secretstorage.search_items(connection, _attributes(directory)):
+        for entry in _unlocked_entries(connection, directory):
             entry.delete()
+
+
+def _unlocked_entries(connection: DBusConnection, directory: Path) -> Iterator[secretstorage.Item]:
+    # A search of the whole service would make a locked KeePassXC open a dialog each time.
+    for keyring in secretstorage.get_all_collections(connection):
+        for entry in keyring.search_items(_attributes(directory)):
+            if entry.is_locked() and directory not in _refused:
+                with suppress(secretstorage.LockedException):
+                    entry.unlock()
+            if entry.is_locked():
+                _refused.add(directory)
+            else:
+                entry.session = _open_session(connection)
+                yield entry

@@ -31,14 +31,14 @@ class Login:
         script = 'exec gnome-keyring-daemon --foreground --unlock --components=secrets <"$0/password" >"$0/log" 2>&1'
         await awaited("the end of the last keyring", lambda: not self._is_served())
         async with child(["env", "-u", "DISPLAY", "sh", "-c", script, str(self.folder)]) as daemon:
-            await awaited("the keyring", self._is_unlocked)
+            await awaited("the keyring", self.is_unlocked)
             yield daemon
 
     def _is_served(self) -> bool:
         with closing(secretstorage.dbus_init()) as bus:
             return secretstorage.check_service_availability(bus)
 
-    def _is_unlocked(self) -> bool:
+    def is_unlocked(self) -> bool:
         with closing(secretstorage.dbus_init()) as bus:
             try:
                 return not secretstorage.Collection(bus).is_locked()
@@ -48,6 +48,10 @@ class Login:
     def lock(self) -> None:
         with closing(secretstorage.dbus_init()) as bus:
             secretstorage.Collection(bus).lock()
+
+    def count_entries(self) -> int:
+        with closing(secretstorage.dbus_init()) as bus:
+            return len([*secretstorage.Collection(bus).search_items({"application": "lucid-node"})])
 
     def secrets(self) -> list[bytes]:
         with closing(secretstorage.dbus_init()) as bus:
