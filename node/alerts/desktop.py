@@ -9,10 +9,9 @@ import math
 import subprocess
 import time
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from queue import SimpleQueue
-from threading import BoundedSemaphore, Thread
+from threading import Thread
 from typing import Final
 
 import trio
@@ -24,17 +23,9 @@ from node.control.schema import json_as
 from node.files.failures import reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home, may_notify_desktop, session_bus
-from node.text.console import format_count
 from pipeline.programs import python_command
 
-NOTIFICATIONS_MAX: Final = 3
-"""How many alerts are shown together. One more notification counts the rest."""
 RETRY_S: Final = 60.0
-CLICKABLE_S: Final = 7 * 86_400.0
-"""How long a thread waits for a click on a notification that stays open."""
-LISTENERS_MAX: Final = 32
-"""How many threads may wait for clicks. Further notifications have no button."""
-_LISTENERS: Final = BoundedSemaphore(LISTENERS_MAX)
 LOGIN_NOT_RECORDED: Final = "LoginNotRecorded"
 """The recorder shows this alert itself, on the desktop that it concerns."""
 SHOWN_ALERTS: Final = StateFile(
@@ -62,7 +53,8 @@ class DesktopAlerts:
         self._retry_at = math.inf
         if not (alerts := _unseen(self._stored, set(SHOWN_ALERTS.read(overflow.current(home, file)) or ()))):
             return
-        if not show_on_desktop(_most_important(alerts), partial(open_page, home)):
+        notifications = [each for alert in alerts for each in notifications_for(alert)]
+        if not show_on_desktop(notifications, partial(open_page, home)):
             self._retry_at = self._now() + RETRY_S
             return
         with reporting_failure(home.path, "alerts.shown", "cannot note which alerts were shown"):
@@ -87,16 +79,6 @@ def _unseen(history: Sequence[StoredAlert], shown: Collection[str]) -> list[Aler
     return unseen
 
 
-def _most_important(alerts: list[Alert]) -> list[Notification]:
-    notifications = [*dict.fromkeys(each for alert in alerts for each in notifications_for(alert))]
-    if len(notifications) <= NOTIFICATIONS_MAX:
-        return notifications
-    notifications.reverse()  # among equals, the newest comes first
-    ranked = sorted(notifications, key=lambda notification: notification.rank)
-    rest = format_count(len(notifications) - NOTIFICATIONS_MAX, "more alert")
-    return [*ranked[:NOTIFICATIONS_MAX], Notification("Lucid", f"{rest}: open Lucid for details.", page="/")]
-
-
 def open_page(home: Home, page: str) -> None:
     """Start the launcher, which signs the browser in. The notification server thus never sees a secret."""
     command = python_command("node", "--home", home.path, "open", page)
@@ -111,34 +93,35 @@ def show_on_desktop(notifications: Sequence[Notification], on_click: Callable[[s
     if not may_notify_desktop():
         return False
     outcome = SimpleQueue[bool]()
-    may_listen = _LISTENERS.acquire(blocking=False)
-
-    def run() -> None:
-        try:
-            trio.run(_show, notifications, on_click if may_listen else None, partial(outcome.put, True))
-        finally:
-            if may_listen:
-                _LISTENERS.release()
-            outcome.put(False)
-
-    Thread(target=run, name="notifications", daemon=True).start()
+    _start_tray()((notifications, on_click, outcome))
     return outcome.get()
 
 
-async def _show(
-    notifications: Sequence[Notification], on_click: Callable[[str], None] | None, on_shown: Callable[[], None]
-) -> None:
-    # A waiting process without alerts does not need D-Bus in its memory.
-    from node.alerts.notification_bus import BUS_FAILURES, ClickableNotifications, connect_bus
+_Request = tuple[Sequence[Notification], Callable[[str], None] | None, SimpleQueue[bool]]
 
-    if (bus := await connect_bus(session_bus())) is None:
-        return
-    with suppress(*BUS_FAILURES):
-        async with bus:
-            shown = await ClickableNotifications.on(bus)
-            for each in notifications:
-                action = partial(on_click, each.page) if on_click and each.page else None
-                await shown.add(each.title, each.text, action, is_urgent=each.is_urgent, stays=each.stays)
-            on_shown()
-            with trio.move_on_after(CLICKABLE_S):
-                await shown.wait()
+
+@cache
+def _start_tray() -> Callable[[_Request], None]:
+    """Start the thread that owns this process's notifications, and return the function that sends it a request."""
+    from node.alerts.notification_bus import NotificationTray  # a process without alerts does not need D-Bus in memory
+
+    send, requests = trio.open_memory_channel[_Request](math.inf)
+    started = SimpleQueue[trio.lowlevel.TrioToken]()
+
+    async def serve() -> None:
+        started.put(trio.lowlevel.current_trio_token())
+        tray, outcome = NotificationTray(), SimpleQueue[bool]()
+        try:
+            while True:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(tray.listen)
+                    notifications, on_click, outcome = await requests.receive()
+                    nursery.cancel_scope.cancel()
+                outcome.put(await tray.show(session_bus(), notifications, on_click))
+        finally:  # after an unexpected error, the next request gets a new thread
+            _start_tray.cache_clear()
+            outcome.put(False)
+
+    Thread(target=trio.run, args=(serve,), name="notifications", daemon=True).start()
+    token = started.get()
+    return lambda request: token.run_sync_soon(send.send_nowait, request)

@@ -2,6 +2,7 @@
 
 import html
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import trio
@@ -9,6 +10,7 @@ from jeepney import DBusAddress, HeaderFields, MatchRule, MessageType, message_b
 from jeepney.io.trio import open_dbus_connection
 
 from consensus.errors import LucidError
+from node.alerts.notifications import Notification, merge_unread, most_important
 
 SERVICE: Final = "org.freedesktop.Notifications"
 SERVER: Final = DBusAddress("/org/freedesktop/Notifications", SERVICE, SERVICE)
@@ -63,6 +65,7 @@ def notify_call(
     text: str,
     capabilities: list[str],
     *,
+    application: str = "Lucid",
     actions: Sequence[str] = (),
     replaces: int = 0,
     is_urgent: bool = False,
@@ -70,7 +73,7 @@ def notify_call(
 ) -> Any:
     """Return the call that shows one line of text. Unless it is urgent or `stays`, the server decides for how long."""
     arguments = (
-        "Lucid",
+        application,
         replaces,
         "video-display",
         title if "body" in capabilities else text,
@@ -82,43 +85,80 @@ def notify_call(
     return new_method_call(SERVER, "Notify", "susssasa{sv}i", arguments)
 
 
-class ClickableNotifications:
-    """Notifications on one connection, and what a click on each does. Every method raises one of BUS_FAILURES."""
+async def close_notification(bus: Any, reply: Any, on_other: Callable[[Any], None] = lambda _message: None) -> None:
+    """Close the notification that this reply to Notify names, unless it is gone. Raises one of BUS_FAILURES."""
+    # Address the server by its unique name: a replacement server would use the number for something else.
+    owner = DBusAddress(SERVER.object_path, reply.header.fields[HeaderFields.sender], SERVICE)
+    with suppress(_BusCallError):
+        await call_bus(bus, new_method_call(owner, "CloseNotification", "u", reply.body), on_other)
 
-    def __init__(self, bus: Any, capabilities: list[str]) -> None:
-        self._bus = bus
-        self._capabilities = capabilities
-        self._actions = dict[tuple[str, int], Callable[[], None]]()
-        """By the server's unique name and its number for the notification, so that no other program can click."""
 
-    @classmethod
-    async def on(cls, bus: Any) -> "ClickableNotifications":
-        """Subscribe to the server's signals."""
-        await call_bus(bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE).serialise()))
-        return cls(bus, await server_capabilities(bus))
+class NotificationTray:
+    """The alerts that this process has on the desktop. One connection holds them, as GNOME lets no other close them."""
 
-    async def add(
-        self, title: str, text: str, action: Callable[[], None] | None, *, is_urgent: bool, stays: bool
-    ) -> None:
-        """Show a notification. "default" is a click on the notification itself, which not every server offers."""
-        actions = ("default", "Open Lucid", "open", "Show") if action else ()
-        call = notify_call(title, text, self._capabilities, actions=actions, is_urgent=is_urgent, stays=stays)
-        reply = await call_bus(self._bus, call, self._handle)
-        if action and "actions" in self._capabilities:
-            self._actions[reply.header.fields[HeaderFields.sender], reply.body[0]] = action
+    def __init__(self) -> None:
+        self._bus: Any = None
+        self._address = ""
+        self._unread = list[Notification]()
+        self._open = dict[Notification, tuple[Any, Callable[[str], None] | None]]()
+        """The server's reply for each open notification, and the function that opens its page."""
 
-    async def wait(self) -> None:
-        """Carry out clicks until each notification with an action has been clicked or closed."""
-        while self._actions:
-            self._handle(await self._bus.receive())
+    async def show(self, address: str, new: Sequence[Notification], on_click: Callable[[str], None] | None) -> bool:
+        """Add notifications, close those that they solve or displace, and return whether a server took them."""
+        try:
+            if self._bus is None or address != self._address:
+                await self._disconnect()
+                self._bus, self._address = await connect_bus(address), address
+                if self._bus is None:
+                    return False
+                await call_bus(self._bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE)))
+            await self._update(new, on_click)
+        except BUS_FAILURES:
+            return False
+        return True
+
+    async def listen(self) -> None:
+        """Carry out clicks until cancelled, or until the bus is gone."""
+        with suppress(*BUS_FAILURES):
+            while self._bus is not None:
+                self._handle(await self._bus.receive())
+        await self._disconnect()
+
+    async def _disconnect(self) -> None:
+        bus, self._bus, self._unread, self._open = self._bus, None, [], {}
+        if bus is not None:
+            await bus.aclose()
+
+    async def _update(self, new: Sequence[Notification], on_click: Callable[[str], None] | None) -> None:
+        features = await call_bus(self._bus, new_method_call(SERVER, "GetCapabilities"), self._handle)
+        self._unread = merge_unread(self._unread, new)
+        wanted = most_important(self._unread, new)
+        for each, (reply, _) in list(self._open.items()):
+            is_lost = reply.header.fields[HeaderFields.sender] != features.header.fields[HeaderFields.sender]
+            if is_lost or each in new or each not in wanted:
+                self._open.pop(each, None)
+                await close_notification(self._bus, reply, self._handle)
+        for each in [each for each in wanted if each not in self._open]:
+            # "default" is a click on the notification itself, which not every server offers.
+            actions = ("default", "Open Lucid", "open", "Show") if on_click and each.page else ()
+            call = notify_call(
+                each.title, each.text, features.body[0], actions=actions, is_urgent=each.is_urgent, stays=each.stays
+            )
+            self._open[each] = await call_bus(self._bus, call, self._handle), on_click if actions else None
+        if any(reply.body == (0,) for reply, _ in self._open.values()):  # Notify OSD's dialogs never report their end
+            self._unread, self._open = [], {}
 
     def _handle(self, message: Any) -> None:
-        for (server, number), action in list(self._actions.items()):
-            if MatchRule(type="signal", sender=server, interface=SERVICE).matches(message) and message.body[:1] == (
-                number,
-            ):
-                member = message.header.fields[HeaderFields.member]
-                if member in {"ActionInvoked", "NotificationClosed"}:
-                    del self._actions[server, number]
-                if member == "ActionInvoked":
-                    action()
+        member = message.header.fields.get(HeaderFields.member)
+        for each, (reply, on_click) in list(self._open.items()):
+            server = MatchRule(type="signal", sender=reply.header.fields[HeaderFields.sender], interface=SERVICE)
+            if not server.matches(message) or message.body[:1] != reply.body:  # no other program can click
+                continue
+            if member == "ActionInvoked" and on_click:
+                on_click(each.page)
+            elif member == "NotificationClosed":
+                if each in self._unread:
+                    self._unread.remove(each)
+                else:  # the count of the rest
+                    self._unread = [other for other in self._unread if other in self._open]
+                del self._open[each]

@@ -2,7 +2,8 @@
 
 import re
 import time
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final
 
@@ -12,6 +13,8 @@ from node.alerts.rules import HOUR_MS
 from node.text.ordinary_text import clean_line
 from pipeline.clock import wall_ms
 
+NOTIFICATIONS_MAX: Final = 3
+"""How many stay open together. A server may drop any: GNOME 43 to 47 drop a program's oldest for its fourth."""
 _UTC_TIME: Final = re.compile(r"\b(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC\b")
 _EXPLAINED_BY: Final = {
     "upkeep-overdue.backup": "backup.late",
@@ -31,6 +34,10 @@ class Notification:
     """The page of the web UI that a click opens, if any."""
     severity: Severity = Severity.INFO
     is_data_at_risk: bool = False
+    alert: str = field(default="", compare=False)
+    """The name of the alert that it reports."""
+    is_solved: bool = False
+    """Whether it ends that alert's earlier notifications."""
 
     @property
     def stays(self) -> bool:
@@ -50,14 +57,37 @@ class Notification:
 
 def notifications_for(alert: Alert) -> list[Notification]:
     """Return one notification for each cause of an alert, or else one with the alert's own message."""
-    if alert.causes:
-        return [_explain(alert, cause) for cause in alert.causes]
+    worded = [_explain(alert, cause) for cause in alert.causes] or [_quote(alert)]
+    return [replace(each, alert=alert.alert, is_solved=alert.state is AlertState.RESOLVED) for each in worded]
+
+
+def merge_unread(unread: Sequence[Notification], new: Sequence[Notification]) -> list[Notification]:
+    """Return the notifications that still apply, the newest first. A problem and its end replace each other."""
+    merged = list(unread)
+    for each in new:
+        current = (old for old in merged if old.alert != each.alert or old.is_solved == each.is_solved)
+        merged = [each, *(old for old in current if old != each)]
+    return merged
+
+
+def most_important(unread: Sequence[Notification], new: Sequence[Notification]) -> list[Notification]:
+    """Return the notifications to keep open. If there are too many, the last counts the rest and quotes a new one."""
+    ranked = sorted(unread, key=lambda each: each.rank)
+    if len(ranked) <= NOTIFICATIONS_MAX:
+        return ranked
+    kept, rest = ranked[: NOTIFICATIONS_MAX - 1], ranked[NOTIFICATIONS_MAX - 1 :]
+    quoted = next((each for each in rest if each in new), rest[0])
+    text = (
+        f"{len(rest)} more alerts: open Lucid for details. Among them: {quoted.title if quoted.page else quoted.text}"
+    )
+    return [*kept, Notification("Lucid", text, "/", rest[0].severity)]
+
+
+def _quote(alert: Alert) -> Notification:
     text = _UTC_TIME.sub(_as_local_time, clean_line(alert.says))
     if alert.since and wall_ms() - (noticed := alert.until or alert.since) > HOUR_MS:
         text += f" ({_local_time(noticed / 1000)})"
-    return [
-        Notification("Lucid", text, severity=Severity.INFO if alert.state is AlertState.RESOLVED else alert.severity)
-    ]
+    return Notification("Lucid", text, severity=Severity.INFO if alert.state is AlertState.RESOLVED else alert.severity)
 
 
 def _explain(alert: Alert, cause: AlertCause) -> Notification:

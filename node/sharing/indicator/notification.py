@@ -5,13 +5,13 @@ from contextlib import suppress
 from typing import Any, Final
 
 import trio
-from jeepney import DBusAddress, HeaderFields, MatchRule, message_bus, new_method_call
+from jeepney import HeaderFields, MatchRule, message_bus
 
 from node.alerts.notification_bus import (
     BUS_FAILURES,
-    SERVER,
     SERVICE,
     call_bus,
+    close_notification,
     connect_bus,
     notify_call,
     server_capabilities,
@@ -19,6 +19,8 @@ from node.alerts.notification_bus import (
 from node.sharing.indicator import view as rules
 from node.sharing.indicator.view import DELIBERATE, Choices, Decision, Question, plain_text
 
+APPLICATION: Final = "Lucid session"
+"""Servers limit the notifications of each name, and these must not displace an alert."""
 TITLE: Final = "Lucid: screen sharing"
 RECORDING_TITLE: Final = "Lucid: screen recording"
 DISMISSED: Final = 2
@@ -106,11 +108,8 @@ async def _ask(bus: Any, question: Question, capabilities: list[str], title: str
 
 
 async def _close(bus: Any, reply: Any) -> None:
-    """Close the notification that this reply to Notify names."""
-    # Address the server by its unique name: a replacement server would use the number for something else.
-    owner = DBusAddress(SERVER.object_path, reply.header.fields[HeaderFields.sender], SERVICE)
     with trio.move_on_after(CLEANUP_S, shield=True), suppress(*BUS_FAILURES):
-        await call_bus(bus, new_method_call(owner, "CloseNotification", "u", reply.body))
+        await close_notification(bus, reply)
 
 
 def _notification(title: str, text: str, capabilities: list[str], choices: Choices, replaces: int = 0) -> Any:
@@ -118,5 +117,11 @@ def _notification(title: str, text: str, capabilities: list[str], choices: Choic
     granting = choices[:-1]
     actions = [word for choice in (*granting[:2], *choices[-1:], *granting[2:]) for word in choice]
     return notify_call(
-        title, plain_text(text), capabilities, actions=actions, replaces=replaces, is_urgent=bool(choices)
+        title,
+        plain_text(text),
+        capabilities,
+        application=APPLICATION,
+        actions=actions,
+        replaces=replaces,
+        is_urgent=bool(choices),
     )

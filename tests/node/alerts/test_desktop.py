@@ -6,11 +6,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from node.alerts import Alert, AlertCause, AlertState, Severity, desktop, queue_alert
+from node.alerts import Alert, AlertCause, AlertState, desktop, queue_alert
 from node.alerts.advice import advice_for
 from node.alerts.delivery import ConfiguredAlertSender
 from node.alerts.desktop import RETRY_S, DesktopAlerts
-from node.alerts.notifications import Notification, notifications_for
+from node.alerts.notifications import Notification, merge_unread, notifications_for
 from node.home.data_directory import Home
 from node.home.settings_file import SettingsFollower
 from node.runtime.log import EventLog
@@ -24,7 +24,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Mock:
 
 def shown(server: Mock) -> list[str]:
     """Return the texts since the last call."""
-    texts = [each.text for call in server.call_args_list for each in call.args[0]]
+    texts = [each.text for call in server.call_args_list for each in merge_unread([], call.args[0])]
     server.reset_mock()
     return texts
 
@@ -47,15 +47,6 @@ def test_login_shows_what_is_still_wrong_once(server: Mock, tmp_path: Path) -> N
     DesktopAlerts(home).show_new()
     alerts.show_new()
     assert shown(server) == ["backed up"]
-
-
-def test_backlog_is_counted_and_cannot_hide_a_critical_alert(server: Mock, tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    visits = [Alert("DeviceVisit", f"visit: {number}", Severity.INFO) for number in range(8)]
-    for alert in (*visits[:4], Alert("DiskFull", "full", Severity.CRITICAL), *visits[4:]):
-        queue_alert(home, alert)
-    DesktopAlerts(home).show_new()
-    assert [text.partition(":")[0] for text in shown(server)] == ["full", "visit", "visit", "6 more alerts"]
 
 
 @pytest.mark.parametrize(("settings", "expected"), [("", ["text"]), ("desktop = false", [])])
