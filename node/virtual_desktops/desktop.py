@@ -33,7 +33,7 @@ from node.virtual_desktops.sandbox.guest_folders import GuestFolders
 from node.virtual_desktops.windows import ask_manager, managed_windows
 from node.virtual_desktops.workspace.root_window import paint
 from node.virtual_desktops.workspace.session_script import SESSION_SCRIPT, settings_arguments
-from node.virtual_desktops.x_server import speaker_socket
+from node.virtual_desktops.x_server import display_variables, speaker_socket
 from pipeline.child import Child
 from pipeline.sources.activity.audit_trace import DesktopTrace
 from pipeline.sources.x11.display import NoDisplayError, authority, open_display
@@ -43,8 +43,8 @@ from pipeline.system_packages import install_command
 MANAGERS: Final = ("openbox", "x-window-manager")
 TERMINALS: Final = ("xterm", "x-terminal-emulator")
 OF_OTHER_SESSIONS: Final = (
-    *("WAYLAND_DISPLAY", "SESSION_MANAGER", "DESKTOP_STARTUP_ID"),
-    *("DBUS_SESSION_BUS_ADDRESS", "GNOME_KEYRING_CONTROL"),
+    *("SESSION_MANAGER", "DESKTOP_STARTUP_ID", "DBUS_SESSION_BUS_ADDRESS", "GNOME_KEYRING_CONTROL"),
+    *("SDL_VIDEODRIVER", "SDL_VIDEO_DRIVER", "MOZ_ENABLE_WAYLAND", "ELECTRON_OZONE_PLATFORM_HINT"),
 )
 NOT_TRACED: Final = (
     "The desktop's programs cannot be traced, so the audit trail misses short-lived programs and all opened files. "
@@ -56,6 +56,12 @@ NO_SANDBOX: Final = (
 )
 POLL_S: Final = 0.25
 _ADD_STATE: Final = 1
+
+
+def on_display(display: str) -> list[str]:
+    """Return the prefix that runs a command on a virtual display, apart from the owner's own session."""
+    clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
+    return ["env", "-C", os.path.expanduser("~"), *clean, *display_variables(display)]
 
 
 def session_command(*, is_marked: bool, own: str = "") -> list[str]:
@@ -125,8 +131,7 @@ async def prepare_session(
     if trace is not None and (not wall or await sandbox_problem([*trace.command(), *wall])):
         warn(NOT_TRACED)
         trace = None
-    clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
-    begin = ["env", "-C", os.path.expanduser("~"), *clean, f"DISPLAY={display}"]
+    begin = on_display(display)
     await trio.to_thread.run_sync(paint, display)
     session = [*wall, *session]
 

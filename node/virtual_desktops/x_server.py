@@ -7,21 +7,21 @@ desktop is open, so desktops must be closed in the reverse order of their openin
 
 import os
 import secrets
-import shutil
 import signal
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from pathlib import Path
 from typing import Any, Final
 
 import trio
 
+from node.virtual_desktops.sound_server import sound_server
 from pipeline.child import child
-from pipeline.sources.sound import NoSoundError
 from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority, open_display
 from pipeline.sources.x11.viewport import XErrorTranslator
-from pipeline.system_packages import install_command, missing_program
+from pipeline.system_packages import missing_program
 
 START_S: Final = 15.0
 _DISPLAYS: Final = range(1_000, 5_000)
@@ -35,7 +35,15 @@ _MODE_TIMINGS: Final = (
     *("v_sync_start", "v_sync_end", "v_total", "flags"),
 )
 
-__all__ = ["NoDisplayError", "resize_display", "speaker_socket", "virtual_display", "virtual_speaker", "x_server"]
+__all__ = [
+    "NoDisplayError",
+    "display_variables",
+    "resize_display",
+    "speaker_socket",
+    "virtual_display",
+    "virtual_speaker",
+    "x_server",
+]
 
 
 @asynccontextmanager
@@ -199,27 +207,25 @@ def _set_variable(variable: str, value: str) -> Iterator[None]:
 @asynccontextmanager
 async def virtual_speaker() -> AsyncIterator[None]:
     """Run a private sound server whose output is inaudible but can be recorded. Raises NoSoundError."""
-    if shutil.which("pulseaudio") is None:
-        raise NoSoundError(f"sound on a virtual desktop requires pulseaudio: {install_command('pulseaudio')}")
     with _locked_directory(_SPEAKER_PREFIX) as folder:
-        door = os.path.join(folder, "native")
-        command = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}", "pulseaudio", "-n", "--daemonize=no"]
-        command += ["--exit-idle-time=-1", "--use-pid-file=no"]
-        command += ["-L", f"module-native-protocol-unix socket={door}", "-L", "module-null-sink sink_name=desk"]
-        async with child(command):
-            with trio.move_on_after(START_S):
-                while not os.path.exists(door):  # noqa: ASYNC110 - it does not signal readiness
-                    await trio.sleep(0.05)
-            if not os.path.exists(door):
-                raise NoSoundError("pulseaudio did not start: run `pulseaudio -n --daemonize=no` to see why")
-            with _set_variable("PULSE_SERVER", f"unix:{door}"):
+        async with sound_server(Path(folder)) as address:
+            # Without the second, a program that prefers PipeWire's own protocol would play on the owner's speakers.
+            with (
+                _set_variable("PULSE_SERVER", f"unix:{address}"),
+                _set_variable("PIPEWIRE_REMOTE", f"{folder}/pipewire-0"),
+            ):
                 yield
+
+
+def display_variables(display: str) -> list[str]:
+    """Return the variables that keep programs on an X display. With WAYLAND_DISPLAY unset, they would try wayland-0."""
+    return [f"DISPLAY={display}", "WAYLAND_DISPLAY=", "XDG_SESSION_TYPE=x11", "GDK_BACKEND=x11", "QT_QPA_PLATFORM=xcb"]
 
 
 def speaker_socket() -> str:
     """Return the socket of the open `virtual_speaker`, or an empty string. The user's own server does not count."""
     path = os.environ.get("PULSE_SERVER", "").removeprefix("unix:")
-    return path if os.path.basename(os.path.dirname(path)).startswith(_SPEAKER_PREFIX) else ""
+    return path if Path(path).parent.parent.name.startswith(_SPEAKER_PREFIX) else ""
 
 
 def _entry(number: bytes, cookie: bytes) -> AuthEntry:

@@ -72,7 +72,7 @@ def find_socket(display: str) -> str | None:
     folder = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
     name = os.environ.get("WAYLAND_DISPLAY", "wayland-0") if ":" in display else display
     path = os.path.join(folder, name)
-    return path if os.path.exists(path) else None
+    return path if name and os.path.exists(path) else None
 
 
 def describe_absent(display: str) -> str:

@@ -5,34 +5,42 @@ import math
 import os
 import re
 import struct
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 from pathlib import Path
 
 import trio
 
+from node.virtual_desktops.sound_server import sound_server
 from pipeline.child import child
+from tests.system.waiting import awaited
+
+__all__ = ["beep", "onsets", "pactl", "plug_in", "sound_server"]
 
 RATE = 48_000
 SLICE = RATE // 100
 
 
-@asynccontextmanager
-async def sound_server(folder: Path) -> AsyncIterator[str]:
-    """Run a private PulseAudio server for the duration of the context, and yield its socket path."""
-    path = folder / "native"
-    command = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}", "pulseaudio", "-n", "--daemonize=no"]
-    command += ["--exit-idle-time=-1", "--use-pid-file=no"]
-    command += ["-L", f"module-native-protocol-unix socket={path}", "-L", "module-null-sink sink_name=desk"]
-    async with child(command):
-        while True:
-            with trio.socket.socket(trio.socket.AF_UNIX) as door:
-                try:
-                    await door.connect(os.fspath(path))
-                    break
-                except OSError:
-                    await trio.sleep(0.05)
-        yield str(path)
+async def pactl(address: str, *words: str) -> str:
+    return (await trio.run_process(["pactl", "-s", f"unix:{address}", *words], capture_stdout=True)).stdout.decode()
+
+
+async def plug_in(address: str, kind: str, name: str) -> str:
+    """Add a `sink` or a `source` as the default one, and return the number of its module."""
+
+    async def is_default(kind: str, name: str) -> bool:
+        return name in await pactl(address, f"get-default-{kind}")
+
+    await awaited("first default output", lambda: is_default("sink", "desk"))
+    module = ["module-null-sink"] if kind == "sink" else ["module-remap-source", "master=desk.monitor"]
+    number = await pactl(address, "load-module", *module, f"{kind}_name={name}")
+
+    async def is_listed() -> bool:
+        return name in await pactl(address, "list", "short", f"{kind}s")
+
+    await awaited(name, is_listed)
+    await pactl(address, f"set-default-{kind}", name)
+    await awaited("new default", lambda: is_default(kind, name))
+    return number.strip()
 
 
 async def beep(address: str, beeps: list[int], now: Callable[[], int], every_s: int = 2) -> None:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 import trio
 
 from node.appliance.access_units import account_socket, account_transfers
+from node.virtual_desktops.x_server import display_variables
 
 LOGOUT_S: Final = 5.0
 """How long to wait for systemd to end a session. It goes on doing so afterwards."""
@@ -41,8 +42,6 @@ esac
     kill $$
 }} </dev/null 2>&1 9<&- &
 """
-_ONLY_X11: Final = ("GDK_BACKEND=x11", "QT_QPA_PLATFORM=xcb")
-"""Programs would otherwise find the Wayland socket of another login in the account's runtime directory."""
 
 
 class LoginResult(NamedTuple):
@@ -74,11 +73,10 @@ async def login_refusal(account: str) -> str:
 
 async def run_in_login(account: str, display: str, cookie: Path, command: Sequence[str]) -> LoginResult:
     """Run a command on a display. All that it has started ends with it, also on cancellation. Raises OSError."""
-    variables = [f"DISPLAY={display}", *_ONLY_X11]
     script = _SCRIPT.format(
         cookie=b64encode(cookie.read_bytes()).decode(),
         transfers=shlex.quote(str(account_transfers(account))),
-        command=shlex.join([*variables, *command]),
+        command=shlex.join([*display_variables(display), *command]),
     )
     output = b""
     async with await trio.open_unix_socket(account_socket(account)) as shell:

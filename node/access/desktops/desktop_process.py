@@ -168,7 +168,7 @@ async def _session(home: Home, order: DesktopOrder, desktop: DeviceDesktop, disp
     if account := await _login_account(desktop):
         return partial(_run_as, account, display, session)
     if not desktop.is_sandboxed:
-        return partial(run_supervised, ["env", "-C", os.path.expanduser("~"), f"DISPLAY={display}", *session])
+        return partial(run_supervised, [*virtual_desktop.on_display(display), *session])
     device = None if order.trial else order.device
     sandbox = await sandbox_command(home, device, display, desktop.storage_bytes, order.hidden)
     run = partial(run_supervised, [*sandbox, *session])

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import sys
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from node.control.server import FROM_GUEST, ControlServer
 from node.exits import UnavailableError
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.virtual_desktops import desktop as virtual_desktop
-from node.virtual_desktops.desktop import fresh_desktop
+from node.virtual_desktops.desktop import fresh_desktop, prepare_session
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from tests.node.virtual_desktops.walls import walls
@@ -149,3 +150,25 @@ async def test_missing_window_manager_error_names_packages(monkeypatch: pytest.M
     with pytest.raises(UnavailableError, match="apt-get install openbox xterm"):
         async with fresh_desktop(":99", tmp_path, print):
             pytest.fail("there is nothing to begin with")
+
+
+@pytest.mark.system
+@pytest.mark.extended
+async def test_programs_without_a_sandbox_avoid_the_owners_compositor(tmp_path, monkeypatch):
+    owners = {"HOME": tmp_path, "XDG_RUNTIME_DIR": tmp_path, "WAYLAND_DISPLAY": "wayland-0", "GDK_BACKEND": "wayland"}
+    for name, value in owners.items():
+        monkeypatch.setenv(name, str(value))
+
+    async def refuse_clients():
+        await trio.lowlevel.wait_readable(compositor)
+        pytest.fail("a guest's program has connected to the owner's compositor")
+
+    with socket.create_server(str(tmp_path / "wayland-0"), family=socket.AF_UNIX) as compositor:
+        async with virtual_display(640, 400) as display, trio.open_nursery() as nursery:
+            programs = ["sh", "-c", "wl-paste; exec mousepad"]  # the first uses no toolkit
+            run, _ = await prepare_session(programs, display, tmp_path, print, trace=None, sandboxed=False)
+            nursery.start_soon(refuse_clients)
+            nursery.start_soon(run, 2)
+            with within(lambda: "no window opens on the shared display"):
+                await xdotool(display, "search", "--sync", "--onlyvisible", "--class", "mousepad")
+            nursery.cancel_scope.cancel()

@@ -1,0 +1,82 @@
+"""A private sound server with one inaudible output and no hardware: PulseAudio if it is installed, or else PipeWire.
+
+Installing PulseAudio would remove a PipeWire desktop's own sound packages, so Lucid never asks for it.
+Source: pulseaudio(1), pipewire.conf(5), and the configuration manuals of WirePlumber 0.4 and 0.5.
+"""
+
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from pipeline.child import child
+from pipeline.sources.sound import NoSoundError
+from pipeline.system_packages import install_command
+
+START_S: Final = 15.0
+_PIPEWIRE: Final = """
+context.properties = { core.daemon = true, core.name = pipewire-0, support.dbus = false }
+context.spa-libs = { audio.convert.* = audioconvert/libspa-audioconvert, support.* = support/libspa-support }
+context.modules = [
+    { name = libpipewire-module-protocol-native }
+    { name = libpipewire-module-access }
+    { name = libpipewire-module-metadata }
+    { name = libpipewire-module-client-node }
+    { name = libpipewire-module-adapter }
+    { name = libpipewire-module-link-factory }
+    { name = libpipewire-module-protocol-pulse, args = { server.address = [ "unix:native" ] } }
+]
+context.objects = [{ factory = adapter, args = {
+    factory.name = support.null-audio-sink, node.name = desk, media.class = Audio/Sink, audio.position = "FL,FR"
+} }]
+"""
+_CONFIG_FILES: Final = {
+    "pipewire/pipewire.conf": _PIPEWIRE,
+    # WirePlumber 0.4 reads the next two, and 0.5 the last.
+    "wireplumber/main.lua.d/90-enable-all.lua": 'load_module("metadata") device_defaults.enable()',
+    "wireplumber/bluetooth.lua.d/90-enable-all.lua": "",
+    "wireplumber/wireplumber.conf.d/lucid.conf": "wireplumber.profiles = { main = { "
+    "hardware.audio = disabled, hardware.bluetooth = disabled, hardware.video-capture = disabled } }",
+}
+
+
+@asynccontextmanager
+async def sound_server(directory: Path) -> AsyncIterator[str]:
+    """Run the server in a private directory, and yield its PulseAudio socket. Raises NoSoundError."""
+    socket, log = directory / "pulse/native", directory / "sound.log"
+    socket.parent.mkdir(0o700, exist_ok=True)
+    private = [f"{name}={directory}" for name in ("HOME", "XDG_RUNTIME_DIR", "XDG_CONFIG_HOME")]
+    async with AsyncExitStack() as stack:
+        errors = stack.enter_context(log.open("wb")).fileno()
+        for program, *options in _prepare_commands(directory, socket):
+            command = ["env", "-i", *private, str(shutil.which(program)), *options]
+            await stack.enter_async_context(child(command, stderr=errors))
+            if not await _wait_for(socket):
+                reason = log.read_text(encoding="utf-8", errors="replace").strip().rpartition("\n")[2]
+                raise NoSoundError(f"{program} did not start within {START_S:g} s: {reason or 'try again'}")
+        yield str(socket)
+
+
+def _prepare_commands(directory: Path, socket: Path) -> list[list[str]]:
+    if shutil.which("pulseaudio"):
+        modules = ["-L", "module-null-sink sink_name=desk", "-L", f"module-native-protocol-unix socket={socket}"]
+        return [["pulseaudio", "-n", "--daemonize=no", "--exit-idle-time=-1", "--use-pid-file=no", *modules]]
+    if not (shutil.which("pipewire") and shutil.which("wireplumber")):
+        raise NoSoundError(f"sound on a virtual desktop requires PipeWire: {install_command('pipewire wireplumber')}")
+    for name, text in _CONFIG_FILES.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text, encoding="utf-8")
+    return [["pipewire"], ["wireplumber"]]
+
+
+async def _wait_for(socket: Path) -> bool:
+    with trio.move_on_after(START_S):
+        while True:
+            with suppress(OSError):
+                async with await trio.open_unix_socket(socket):
+                    return True
+            await trio.sleep(0.05)
+    return False
