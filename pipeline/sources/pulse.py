@@ -5,7 +5,8 @@
 
 A sound server moves a stream to another device when its device is unplugged or the default changes, even from a
 loudspeaker's monitor to a microphone. A client can forbid that, but neither FFmpeg nor parec has an option for it, so
-this module calls libpulse directly. Source: pulse/stream.h, pulse/context.h, pulse/def.h.
+this module calls libpulse directly. A recording of @DEFAULT_MONITOR@ ends when another output becomes the default, so
+that the caller can start again with that one. Source: pulse/stream.h, context.h, def.h, introspect.h and subscribe.h.
 """
 
 import ctypes
@@ -14,7 +15,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from ctypes import POINTER, byref, c_char_p, c_int, c_size_t, c_uint32, c_void_p
+from ctypes import CFUNCTYPE, POINTER, byref, c_char_p, c_int, c_size_t, c_uint32, c_void_p
 from typing import Any, Final
 
 from consensus.errors import LucidError
@@ -22,12 +23,14 @@ from pipeline.programs import enter
 from pipeline.system_packages import not_installed
 
 RATE: Final = 48_000
+DEFAULT_OUTPUT: Final = "@DEFAULT_MONITOR@"
 _FRAGMENT_BYTES: Final = RATE // 50 * 4
 """20 ms. Without a fragment size, the server buffers two seconds of sound."""
 _S16LE = 3
 _NO_AUTOSPAWN = 1
 _DONT_MOVE = 0x200
 _ADJUST_LATENCY = 0x2000
+_SERVER_EVENTS = 0x80
 _CONTEXT_READY = 4
 _STREAM_READY = 2  # lower states are transitional, higher ones are failures
 _SAMPLE_SPEC: Final = struct.pack("=iIB3x", _S16LE, RATE, 2)
@@ -40,6 +43,10 @@ _SIGNATURES: Final[dict[str, tuple[Any, ...]]] = {
     "pa_context_connect": (c_int, c_void_p, c_char_p, c_int, c_void_p),
     "pa_context_get_state": (c_int, c_void_p),
     "pa_context_errno": (c_int, c_void_p),
+    "pa_context_set_subscribe_callback": (None, c_void_p, c_void_p, c_void_p),
+    "pa_context_subscribe": (c_void_p, c_void_p, c_int, c_void_p, c_void_p),
+    "pa_context_get_server_info": (c_void_p, c_void_p, c_void_p, c_void_p),
+    "pa_operation_unref": (None, c_void_p),
     "pa_strerror": (c_char_p, c_int),
     "pa_stream_new": (c_void_p, c_void_p, c_char_p, c_void_p, c_void_p),
     "pa_stream_connect_record": (c_int, c_void_p, c_char_p, c_void_p, c_int),
@@ -54,6 +61,12 @@ class PulseError(LucidError):
     """The device cannot be recorded; the message says why."""
 
 
+class _ServerInfo(ctypes.Structure):
+    """The start of pa_server_info."""
+
+    _fields_: Any = (("names", c_char_p * 4), ("sample_spec", c_uint32 * 3), ("default_sink", c_char_p))
+
+
 class _RecordStream:
     """A connection to one device. All methods raise PulseError."""
 
@@ -64,6 +77,9 @@ class _RecordStream:
         self._failure = "the sound server cannot be reached"
         self._check(pulse.pa_context_connect(self._context, f"unix:{socket}".encode(), _NO_AUTOSPAWN, None) == 0)
         self._wait(lambda: pulse.pa_context_get_state(self._context), _CONTEXT_READY)
+        self._default_monitor = ""
+        if device == DEFAULT_OUTPUT:
+            device = self._watch_default_output()
         self._failure = f"the sound device is not available: {device}"
         self._stream = pulse.pa_stream_new(self._context, b"recording", _SAMPLE_SPEC, None)
         self._check(bool(self._stream))
@@ -82,12 +98,35 @@ class _RecordStream:
             self._check(self._pulse.pa_stream_peek(self._stream, byref(data), byref(size)) == 0)
             if self._current_device() != self.device:  # a server that substitutes a device despite the flag
                 raise PulseError(self._failure)
+            if self._default_monitor not in {"", self.device}:
+                raise PulseError(f"the default sound output has changed: now recording {self._default_monitor}")
             if size.value:
                 yield ctypes.string_at(data, size.value) if data.value else bytes(size.value)
                 self._pulse.pa_stream_drop(self._stream)
             else:
                 self._iterate()
                 self._check(self._pulse.pa_stream_get_state(self._stream) == _STREAM_READY)
+
+    def _watch_default_output(self) -> str:
+        """Return the monitor of the default output, and keep `_default_monitor` up to date."""
+
+        def note(_context: int, info: Any, _data: int) -> None:
+            if info:
+                self._default_monitor = f"{(info.contents.default_sink or b'none').decode()}.monitor"
+
+        def query(*_event: int) -> None:
+            if operation := self._pulse.pa_context_get_server_info(self._context, self._on_info, None):
+                self._pulse.pa_operation_unref(operation)
+
+        self._on_info = CFUNCTYPE(None, c_void_p, POINTER(_ServerInfo), c_void_p)(note)
+        self._on_event = CFUNCTYPE(None, c_void_p, c_int, c_uint32, c_void_p)(query)
+        self._pulse.pa_context_set_subscribe_callback(self._context, self._on_event, None)
+        self._check(bool(self._pulse.pa_context_subscribe(self._context, _SERVER_EVENTS, None, None)))
+        query()
+        while not self._default_monitor or self._default_monitor.startswith("@"):  # PipeWire has not chosen one yet
+            self._iterate()
+            self._check(self._pulse.pa_context_get_state(self._context) == _CONTEXT_READY)
+        return self._default_monitor
 
     def _current_device(self) -> str:
         name: bytes | None = self._pulse.pa_stream_get_device_name(self._stream)

@@ -27,12 +27,12 @@ from consensus.ids import Millis
 from pipeline.child import child
 from pipeline.programs import python_command
 from pipeline.proofs.wording import NO_SOUND, SOUND_FELL_SILENT, public_part
-from pipeline.sources.pulse import RATE
+from pipeline.sources.pulse import DEFAULT_OUTPUT, RATE
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.system_packages import missing_program
 from pipeline.video.boxes import BRAND, MATRIX, box
 
-SOURCES: Final = {"desktop": "@DEFAULT_MONITOR@", "mic": "@DEFAULT_SOURCE@"}
+SOURCES: Final = {"desktop": DEFAULT_OUTPUT, "mic": "@DEFAULT_SOURCE@"}
 """The sound sources, and the sound server's names for them."""
 SAMPLES: Final = 1024
 FRAMES: Final = 23
@@ -78,7 +78,7 @@ def server(named: str | None, runtime: str | None) -> str:
             return path
     raise NoSoundError(
         f"no sound server is running for this user ({addresses[0] if named else user} is missing): "
-        "log in on the desktop, or start pipewire-pulse or pulseaudio"
+        "log in on the desktop, or start its sound server, such as pipewire-pulse"
     )
 
 
@@ -273,7 +273,10 @@ async def listen(
 
 
 async def check(address: str, source: str) -> str:
-    """Resolve a source to its device name, and check that it delivers sound. Raises NoSoundError."""
+    """Check that a source delivers sound, and return the device to record. Raises NoSoundError.
+
+    The desktop's sound follows the default output. A microphone is fixed, because another could hear a different room.
+    """
     if problem := missing_program(("ffmpeg", "ffmpeg libpulse0")):
         raise NoSoundError(f"sound cannot be recorded, because {problem}")
     stop = trio.Event()
@@ -295,7 +298,7 @@ async def check(address: str, source: str) -> str:
         raise NoSoundError(
             f"the sound server delivers no sound ({reason or 'it does not respond'}): check `pactl info`"
         )
-    return device
+    return DEFAULT_OUTPUT if source == "desktop" else device
 
 
 async def _run(

@@ -2,7 +2,9 @@
 
 import math
 import random
+import shutil
 import statistics
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -29,8 +31,8 @@ from pipeline.sources.sound import (
     server,
 )
 from pipeline.stream import Fragment, Gap, Piece
-from tests.pipeline.speaker import beep, onsets, sound_server
-from tests.system.waiting import PATIENCE_S
+from tests.pipeline.speaker import beep, onsets, pactl, plug_in, sound_server
+from tests.system.waiting import PATIENCE_S, awaited, within
 
 
 def adts(body: bytes) -> bytes:
@@ -219,3 +221,51 @@ async def test_beeps_are_recorded_in_sync_across_server_restart(tmp_path: Path) 
     times = [piece.first for piece in pieces if isinstance(piece, Fragment)]
     assert times == sorted(times)
     assert Millis(since) <= times[0] <= times[-1] <= died + 1_000
+
+
+@pytest.mark.system
+@pytest.mark.real_start  # the first fork waits for imports, which would count against the sound server
+@pytest.mark.parametrize("hidden", ["", "pulseaudio"], ids=["installed", "pipewire"])
+async def test_recording_follows_the_default_output(hidden, tmp_path, monkeypatch):
+    which = shutil.which
+    monkeypatch.setattr(shutil, "which", lambda name: None if name == hidden else which(name))
+    clock, stop = SessionClock(), trio.Event()
+    send, receive = trio.open_memory_channel[Piece](math.inf)
+
+    async def hear_beep_after_gap(reason):
+        """Only the default output plays, so a beep shows that it is the recorded one."""
+        with within(lambda: f"no gap says {reason!r}"):
+            while not (isinstance(gap := await receive.receive(), Gap) and reason in gap.detail):
+                pass
+        file = tmp_path / "sound.mp4"
+        file.write_bytes(b"")
+
+        async def has_beep():
+            pieces = [await receive.receive() for _ in range(4)]
+            file.write_bytes(file.read_bytes() + b"".join(each.data for each in pieces if isinstance(each, Fragment)))
+            return len(await onsets(file)) > 1  # the end of the file counts as one
+
+        async with trio.open_nursery() as playing:
+            playing.start_soon(beep, address, [], clock.now, 1)
+            await awaited("beep", has_beep)
+            playing.cancel_scope.cancel()
+
+    async with sound_server(tmp_path) as address, trio.open_nursery() as nursery:
+        await plug_in(address, "source", "microphone")
+        device = await check(address, "desktop")
+        nursery.start_soon(
+            partial(listen, send, address=address, source=device, now=clock.now, since=clock.now(), stop=stop)
+        )
+        await receive.receive()
+        headset = await plug_in(address, "sink", "headset")
+        await hear_beep_after_gap("the default sound output has changed: now recording headset.monitor")
+        await pactl(address, "unload-module", headset)
+        await hear_beep_after_gap(".monitor")
+        stop.set()
+
+
+async def test_missing_server_never_asks_for_pulseaudio(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    with pytest.raises(NoSoundError, match=r" pipewire wireplumber$"):
+        async with sound_server(tmp_path):
+            pass

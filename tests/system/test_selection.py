@@ -17,7 +17,7 @@ from pipeline.sources.activity import audit
 from pipeline.sources.capture import CaptureView, resolve
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Stream
-from tests.pipeline.speaker import sound_server
+from tests.pipeline.speaker import pactl, plug_in, sound_server
 from tests.system.screens import (
     OPEN,
     SCREEN,
@@ -176,30 +176,25 @@ async def test_monitor_chosen_by_number_is_not_replaced_when_unplugged() -> None
     assert {decoded(epoch)[:2] for epoch in films[Stream.VIDEO].epochs()} == {(200, 360)}
 
 
-async def test_unplugged_audio_device_leaves_gap_until_reconnected(
+async def test_unplugged_microphone_leaves_gap_until_reconnected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def pactl(*words: str) -> str:
-        return (await trio.run_process(["pactl", *words], capture_stdout=True)).stdout.decode()
-
     async with virtual_display(*SCREEN) as display, sound_server(tmp_path) as address:
         monkeypatch.setenv("PULSE_SERVER", f"unix:{address}")
-        headset = await pactl("load-module", "module-null-sink", "sink_name=headset")
-        await pactl("load-module", "module-null-source", "source_name=microphone")
-        await pactl("set-default-sink", "headset")
-        async with recording(display, DesktopOptions(sound="desktop", live=True, audit=False)) as (recorder, films):
+        await plug_in(address, "source", "webcam")
+        headset = await plug_in(address, "source", "headset")
+        async with recording(display, DesktopOptions(sound="mic", live=True, audit=False)) as (recorder, films):
             sound = films[Stream.SOUND]
             await sound.pictures(2)
-            await pactl("unload-module", headset.strip())
-            assert await pactl("list", "short", "source-outputs") == ""
+            await pactl(address, "unload-module", headset)
             await films[Stream.VIDEO].pictures(3)
             await pause_and_resume(recorder)
             await films[Stream.VIDEO].pictures(3)
             back, before = recorder.now(), len(sound.pieces)
-            await pactl("load-module", "module-null-sink", "sink_name=headset")
+            await plug_in(address, "source", "headset")
             await sound.pictures(2)
     kinds = [type(piece) for piece in sound.pieces]
-    assert "headset.monitor" in sound.gaps[0].detail
-    assert sound.gaps[0].reason == "the sound device is not available"
+    missing = next(gap for gap in sound.gaps if "headset" in gap.detail)  # PipeWire at first only stops sending
+    assert missing.reason.endswith("the sound device is not available")
     assert Fragment not in kinds[kinds.index(Gap) : before]
     assert sound.gaps[-1].last > back - 1_000

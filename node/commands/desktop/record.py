@@ -91,8 +91,8 @@ def define_record(parser: CommandParser) -> None:
         "On GNOME and KDE Plasma with Wayland, give `--window` without a title and pick the window in the dialog. "
         "There, minimising causes no gap: the window is still recorded, and closing it ends the recording.",
         "`--monitor` follows the selected connector, such as HDMI-1, even if the numbering or the primary monitor "
-        "changes. `--sound` stays with the device that was the default at the start: "
-        "to record a headset that you plug in later, start a new recording.",
+        "changes. `--sound` follows the default output, such as a headset that you plug in later. "
+        "`--sound mic` stays with the microphone that was the default at the start.",
         "`--at-login` records each of your future desktop logins until the logout, with the indicator and the options "
         "that you give with it. The keys must unlock without a terminal: by --passphrase-file, by the TPM, or because "
         "they have no passphrase.",
