@@ -25,11 +25,12 @@ from tests.system.enclosed import _hand_over
 from tests.system.homes import typed
 from tests.system.manual import recipe
 from tests.system.waiting import awaited
+from tests.system.windows import FREERDP
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 COMMANDS = recipe("docs/reference/access/targets.md", "A Windows PC, a Mac or a server", __file__)
-RDP, VNC, SSH = ["\n".join(COMMANDS[:2]), COMMANDS[2]], COMMANDS[3:5], COMMANDS[5:]
+RDP, VNC, SSH = ["\n".join(COMMANDS[:3]), COMMANDS[3]], COMMANDS[4:6], COMMANDS[6:]
 SECRET = "Xq7-pass"
 SHORTCUTS = (["k", "Return", "ca"], ["k", "Control_R", ""], ["k", "d", "m"], ["k", "F8", ""], ["k", "F4", "a"])
 """They leave full screen, show the desktop, open the VNC viewer's menu and close a window, unless turned off."""
@@ -92,9 +93,9 @@ class Gateway:
     async def check_visit(self, title, program, text, logons=1):
         async with visiting(self.home, self.added) as visitor:
             await visitor.has_focus_on(title)
-            await visitor.click(200, 200)
 
-            async def is_connected():
+            async def is_connected():  # FreeRDP 3 opens its window before it forwards input
+                await visitor.click(200, 200)
                 await visitor.act(["t", "hello"], ENTER)
                 await trio.sleep(0.5)
                 return self.has_received("hello")
@@ -213,14 +214,14 @@ async def ssh_target(gateway):
 async def test_rdp_delivers_text_and_keeps_the_password(gateway):
     async with rdp_target(gateway):
         await gateway.follow(RDP)
-        await gateway.check_visit("FreeRDP", "xfreerdp", "Grüße, zy @ € é ^ <|> {}", logons=2)
+        await gateway.check_visit("FreeRDP", FREERDP, "Grüße, zy @ € é ^ <|> {}", logons=2)
 
 
 async def test_rdp_tries_a_wrong_password_once(gateway):
     async with rdp_target(gateway):
         await gateway.follow(RDP, "outdated")
         await gateway.check_refusal("ERRCONNECT")
-    assert "xfreerdp has failed" in dict(alerts(gateway.home))["ApplicationFailed"]
+    assert f"{FREERDP} has failed" in dict(alerts(gateway.home))["ApplicationFailed"]
 
 
 async def test_rdp_refuses_another_certificate(gateway):

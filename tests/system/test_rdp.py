@@ -43,16 +43,19 @@ trio.run(main)
 """
 
 
-async def check_clipboard(eyes: str, sharing: Program) -> None:
+async def check_clipboard(display: str, folder: Path, sharing: Program) -> None:
     """Check that text copied by the guest reaches a program on the desktop, and that its reply comes back."""
     came = list[str]()
-    own = await trio.to_thread.run_sync(X11Clipboard, eyes)
+    own = await trio.to_thread.run_sync(X11Clipboard, display)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(own.watch, lambda: True, came.append)
         await own.put("not allowed")
+        await GuestScreen(display, folder).types(f"touch {folder}/copied")  # the copy must arrive before the right
+        await awaited("keys after the copy", (folder / "copied").exists)
         for right in ("paste", "copy"):
             await sharing.type(f"allow {right}")
             await sharing.until("Guests may use: ")
+        await awaited("fetch of the discarded text", lambda: not own._is_unfetched)
         await own.put("Grüße")
         await awaited("answer", lambda: came)
         assert came == ["Grüße, und zurück"]
@@ -119,7 +122,7 @@ async def test_rdp_session_enforces_rights_and_records_guest_signature(
                     async with eyes.client(*freerdp):
                         await eyes.types(f"{sys.executable} -P {answering} {folder}/ready &")
                         await awaited("program that answers", (folder / "ready").exists)
-                        await check_clipboard(display, sharing)
+                        await check_clipboard(display, folder, sharing)
                         await sharing.type("allow")
                         await sharing.until("Guests may use: copy, keyboard, mouse, paste.")
                         await eyes.types(f"sh {taking}")

@@ -65,7 +65,17 @@ async def test_input_is_correct_with_lock_keys_set_while_keyboard_denied(
 
         address = f"/v:127.0.0.1:{listener.socket.getsockname()[1]}"
         async with child(
-            ["env", f"DISPLAY={display}", f"HOME={tmp_path}", FREERDP, address, "/u:g", "/p:g", "/cert:ignore"]
+            [
+                "env",
+                f"DISPLAY={display}",
+                f"HOME={tmp_path}",
+                FREERDP,
+                address,
+                "/u:g",
+                "/p:g",
+                "/cert:ignore",
+                "+clipboard",
+            ]
         ):
             await allow()
             with within(lambda: "xfreerdp does not connect"):
@@ -81,6 +91,11 @@ async def test_input_is_correct_with_lock_keys_set_while_keyboard_denied(
             assert not hands.owner_is_active, "an RDP guest is not the owner"
             play(hands, [["t", "Zß€я"], ["k", "F9", ""]])
             assert text_of(await program.take("F9")) == "Zß€я", "a guest with a browser types beside it"
+            copied = list[str]()
+            nursery.start_soon(server.clipboard.watch, lambda: True, copied.append)
+            (tmp_path / "copied").write_text(text)
+            async with child(["xclip", "-quiet", "-display", display, "-selection", "clipboard", f"{tmp_path}/copied"]):
+                await awaited("text from the guest's clipboard", lambda: text in copied)
         hands.close()
         for keyboard in (guest, desktop):
             keyboard.connection.close()

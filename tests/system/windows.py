@@ -10,7 +10,7 @@ import trio
 from pipeline.child import child
 from tests.system.waiting import within
 
-FREERDP = "xfreerdp" if shutil.which("xfreerdp") else "xfreerdp3"
+FREERDP = "xfreerdp3" if shutil.which("xfreerdp3") else "xfreerdp"
 """The command of FreeRDP 2 (Debian 12) or FreeRDP 3 (Debian 13)."""
 
 

@@ -60,6 +60,7 @@ class X11Clipboard(BlockingClipboard):
         self._going = dict[tuple[int, int], tuple[Any, int, memoryview]]()
         """The remaining data of each outgoing INCR transfer, by window and property."""
         self._coming: tuple[str, bytearray] | None = None
+        self._discards = False
         self._readers_display = open_display(display)
         self._readers = KeyReaders(self._readers_display)
         self._is_withdrawn = False
@@ -82,6 +83,11 @@ class X11Clipboard(BlockingClipboard):
         owner = await self._in_thread(lambda: self._readers_display.get_selection_owner(self._clipboard))
         if not owner or (owner.id == self._window.id and not any(self._offered.values())):
             await self.put("")
+
+    async def fetch_and_discard(self) -> None:
+        """Request the current text without reporting it."""
+        await self._in_thread(lambda: self._request(self._text, discards=True))
+        self._waiting.cancel()  # the next poll sends the request
 
     async def _wait_for_fetch(self) -> None:
         await self._wait_for_program()
@@ -133,10 +139,9 @@ class X11Clipboard(BlockingClipboard):
             happened = self._display.next_event()
             if happened.type == X.SelectionRequest:
                 self._answer(happened)
-            elif happened.type == X.SelectionNotify:
-                copies += self._handle_reply(happened)
-            elif happened.type == X.PropertyNotify:
-                copies += self._continue_transfer(happened)
+            elif happened.type in {X.SelectionNotify, X.PropertyNotify}:
+                handle = self._handle_reply if happened.type == X.SelectionNotify else self._continue_transfer
+                copies += [copy for copy in handle(happened) if not self._discards]
             elif happened.type == self._display.extension_event.SetSelectionOwnerNotify[0]:
                 owner = getattr(happened.owner, "id", happened.owner)
                 self._note_owner(owner, happened.selection_timestamp)
@@ -159,7 +164,8 @@ class X11Clipboard(BlockingClipboard):
 
     # ------------------------------------------------------------------ copying from the desktop
 
-    def _request(self, kind: int) -> None:
+    def _request(self, kind: int, *, discards: bool = False) -> None:
+        self._discards = discards
         self._here = next(self._properties)
         self._coming = None
         self._window.delete_property(self._here)

@@ -42,7 +42,7 @@ class RdpVisit(Visit):
         self._print(
             f"The desktop is at {address} for RDP clients on this machine, with any user name and password:", address
         )
-        freerdp = next(filter(shutil.which, ("xfreerdp", "xfreerdp3")), "xfreerdp")  # the names in FreeRDP 2 and 3
+        freerdp = next(filter(shutil.which, ("xfreerdp3", "xfreerdp")), "xfreerdp")  # the names in FreeRDP 3 and 2
         self._print(f"  {freerdp} /v:{address} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
         self._print(f"  remmina -c rdp://guest:guest@{address}")
         self._print(NOTICE)

@@ -334,9 +334,13 @@ class RdpGuest(Guest):
         if gate.is_stopped(self._rights, now) != self._is_stopped and self._rights:
             self.enqueue(SharingMessageKind.RIGHTS, self._status)
 
-    async def _watch_presses(self) -> None:
+    async def _watch_input(self) -> None:
+        may_paste = Right.PASTE in self._rights
         while True:
             self._until_check = trio.CancelScope()
+            could_paste, may_paste = may_paste, Right.PASTE in self._rights
+            if may_paste and not could_paste:  # FreeRDP 3 announces no further text until its last has been fetched
+                await self._server.clipboard.fetch_and_discard()
             await self._check_presses()
             with self._until_check:
                 await trio.sleep(WATCH_S)
@@ -353,7 +357,7 @@ class RdpGuest(Guest):
             try:
                 async with bare_nursery() as nursery:
                     nursery.start_soon(self._pass_on)
-                    nursery.start_soon(self._watch_presses)
+                    nursery.start_soon(self._watch_input)
                     nursery.start_soon(self._take_copies)
                     nursery.start_soon(
                         self._server.clipboard.watch, lambda: Right.PASTE in self._rights, partial(self._paste, nursery)
@@ -408,6 +412,7 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
             # fmt: off
             wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc",
                     "--tmpfs", "/run", "--dir", "/run/xrdp/sockdir",
+                    "--symlink", ".", f"/run/xrdp/sockdir/{os.getuid()}",  # where xrdp 0.10 has its sockets
                     "--ro-bind", f"{folder}/channels", "/etc/xrdp/sesman.ini",
                     "--ro-bind", f"{folder}/layouts", LAYOUTS, "--"]
             # fmt: on
