@@ -24,6 +24,7 @@ from pipeline.system_packages import not_installed
 
 RATE: Final = 48_000
 DEFAULT_OUTPUT: Final = "@DEFAULT_MONITOR@"
+DEFAULT_INPUT: Final = "@DEFAULT_SOURCE@"
 _FRAGMENT_BYTES: Final = RATE // 50 * 4
 """20 ms. Without a fragment size, the server buffers two seconds of sound."""
 _S16LE = 3
@@ -64,7 +65,7 @@ class PulseError(LucidError):
 class _ServerInfo(ctypes.Structure):
     """The start of pa_server_info."""
 
-    _fields_: Any = (("names", c_char_p * 4), ("sample_spec", c_uint32 * 3), ("default_sink", c_char_p))
+    _fields_: Any = (("names", c_char_p * 4), ("sample_spec", c_uint32 * 3), ("sink", c_char_p), ("source", c_char_p))
 
 
 class _RecordStream:
@@ -77,9 +78,9 @@ class _RecordStream:
         self._failure = "the sound server cannot be reached"
         self._check(pulse.pa_context_connect(self._context, f"unix:{socket}".encode(), _NO_AUTOSPAWN, None) == 0)
         self._wait(lambda: pulse.pa_context_get_state(self._context), _CONTEXT_READY)
-        self._default_monitor = ""
-        if device == DEFAULT_OUTPUT:
-            device = self._watch_default_output()
+        self._default = ""
+        if device in {DEFAULT_OUTPUT, DEFAULT_INPUT}:  # PipeWire 0.3 does not resolve these for a stream
+            device = self._watch_default(device)
         self._failure = f"the sound device is not available: {device}"
         self._stream = pulse.pa_stream_new(self._context, b"recording", _SAMPLE_SPEC, None)
         self._check(bool(self._stream))
@@ -88,7 +89,7 @@ class _RecordStream:
             pulse.pa_stream_connect_record(self._stream, device.encode(), buffer, _DONT_MOVE | _ADJUST_LATENCY) == 0
         )
         self._wait(lambda: pulse.pa_stream_get_state(self._stream), _STREAM_READY)
-        self.device = self._current_device() if device.startswith("@") else device
+        self.device = device
 
     def sound(self) -> Iterator[bytes]:
         """Yield sound as it arrives."""
@@ -98,8 +99,8 @@ class _RecordStream:
             self._check(self._pulse.pa_stream_peek(self._stream, byref(data), byref(size)) == 0)
             if self._current_device() != self.device:  # a server that substitutes a device despite the flag
                 raise PulseError(self._failure)
-            if self._default_monitor not in {"", self.device}:
-                raise PulseError(f"the default sound output has changed: now recording {self._default_monitor}")
+            if self._default not in {"", self.device}:
+                raise PulseError(f"the default sound device has changed: now recording {self._default}")
             if size.value:
                 yield ctypes.string_at(data, size.value) if data.value else bytes(size.value)
                 self._pulse.pa_stream_drop(self._stream)
@@ -107,12 +108,13 @@ class _RecordStream:
                 self._iterate()
                 self._check(self._pulse.pa_stream_get_state(self._stream) == _STREAM_READY)
 
-    def _watch_default_output(self) -> str:
-        """Return the monitor of the default output, and keep `_default_monitor` up to date."""
+    def _watch_default(self, alias: str) -> str:
+        """Return the device that an alias stands for, and keep `_default` up to date."""
 
         def note(_context: int, info: Any, _data: int) -> None:
             if info:
-                self._default_monitor = f"{(info.contents.default_sink or b'none').decode()}.monitor"
+                sink, source = ((name or b"none").decode() for name in (info.contents.sink, info.contents.source))
+                self._default = f"{sink}.monitor" if alias == DEFAULT_OUTPUT else source
 
         def query(*_event: int) -> None:
             if operation := self._pulse.pa_context_get_server_info(self._context, self._on_info, None):
@@ -123,10 +125,10 @@ class _RecordStream:
         self._pulse.pa_context_set_subscribe_callback(self._context, self._on_event, None)
         self._check(bool(self._pulse.pa_context_subscribe(self._context, _SERVER_EVENTS, None, None)))
         query()
-        while not self._default_monitor or self._default_monitor.startswith("@"):  # PipeWire has not chosen one yet
+        while not self._default or self._default.startswith("@"):  # PipeWire has not chosen one yet
             self._iterate()
             self._check(self._pulse.pa_context_get_state(self._context) == _CONTEXT_READY)
-        return self._default_monitor
+        return self._default
 
     def _current_device(self) -> str:
         name: bytes | None = self._pulse.pa_stream_get_device_name(self._stream)

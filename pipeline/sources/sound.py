@@ -27,12 +27,12 @@ from consensus.ids import Millis
 from pipeline.child import child
 from pipeline.programs import python_command
 from pipeline.proofs.wording import NO_SOUND, SOUND_FELL_SILENT, public_part
-from pipeline.sources.pulse import DEFAULT_OUTPUT, RATE
+from pipeline.sources.pulse import DEFAULT_INPUT, DEFAULT_OUTPUT, RATE
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.system_packages import missing_program
 from pipeline.video.boxes import BRAND, MATRIX, box
 
-SOURCES: Final = {"desktop": DEFAULT_OUTPUT, "mic": "@DEFAULT_SOURCE@"}
+SOURCES: Final = {"desktop": DEFAULT_OUTPUT, "mic": DEFAULT_INPUT}
 """The sound sources, and the sound server's names for them."""
 SAMPLES: Final = 1024
 FRAMES: Final = 23

@@ -252,13 +252,14 @@ async def test_recording_follows_the_default_output(hidden, tmp_path, monkeypatc
 
     async with sound_server(tmp_path) as address, trio.open_nursery() as nursery:
         await plug_in(address, "source", "microphone")
+        assert await check(address, "mic") == "microphone"
         device = await check(address, "desktop")
         nursery.start_soon(
             partial(listen, send, address=address, source=device, now=clock.now, since=clock.now(), stop=stop)
         )
         await receive.receive()
         headset = await plug_in(address, "sink", "headset")
-        await hear_beep_after_gap("the default sound output has changed: now recording headset.monitor")
+        await hear_beep_after_gap("the default sound device has changed: now recording headset.monitor")
         await pactl(address, "unload-module", headset)
         await hear_beep_after_gap(".monitor")
         stop.set()
