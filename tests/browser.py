@@ -6,26 +6,31 @@ headless except in `tests.windowed`.
 
 import base64
 import json
+import os
 import shutil
 import tempfile
 import urllib.error
 import urllib.request
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import IO, Any, Final
 
 import trio
 from trio_websocket import WebSocketConnection
 
 from node.virtual_desktops.x_server import virtual_display
-from pipeline.child import child
+from pipeline.child import Child, child
+from tests.browser_evidence import Evidence, closed_browsers
 from tests.reservations import free_port
 from tests.system.waiting import PATIENCE_S, awaited, within
 from tests.websocket_client import websocket
 
 SIZE: Final = (1_200, 1_600)
 START_S: Final = PATIENCE_S
+EVIDENCE_S: Final = 30
+"""The time for a screenshot after a failure. A cancelled test has only twice as long to end (tests/alarm.py)."""
 BY_ID: Final = "const $ = id => document.getElementById(id);"
 """A prefix for scripts that look up elements."""
 CONTROL: Final = "\ue009"
@@ -147,6 +152,7 @@ class Browser:
     def __init__(self, port: int) -> None:
         self._url = f"http://127.0.0.1:{port}"
         self._session = ""
+        self._timeout_s = 60
 
     async def open(self, wanted: dict[str, Any]) -> None:
         """Start the browser as soon as its driver accepts connections."""
@@ -272,6 +278,11 @@ class Browser:
         """Return a screenshot as PNG."""
         return base64.b64decode(await self._ask("GET", f"{self._session}/screenshot"))
 
+    async def last_picture(self, _log: IO[bytes]) -> bytes:
+        """Return a screenshot after a failure, and add the page's console to the log if it is not there yet."""
+        self._timeout_s = EVIDENCE_S  # a request's thread cannot be cancelled
+        return await self.picture()
+
     async def resize(self, width: int, height: int) -> None:
         """Set the size of the page's viewport. Requires Chromium."""
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
@@ -309,7 +320,7 @@ class Browser:
 
         def ask() -> Any:
             try:
-                with urllib.request.urlopen(request, timeout=60) as answer:
+                with urllib.request.urlopen(request, timeout=self._timeout_s) as answer:
                     return json.loads(answer.read())["value"]
             except urllib.error.HTTPError as error:
                 error.add_note(error.read().decode(errors="replace"))
@@ -323,6 +334,7 @@ class Firefox(Browser):
 
     def __init__(self, connection: WebSocketConnection) -> None:
         self._connection, self._asked, self._tab = connection, 0, ""
+        self._log: IO[bytes] | None = None
 
     async def open(self, wanted: dict[str, Any]) -> None:
         await self._tell("session.new", capabilities=wanted)
@@ -390,6 +402,11 @@ class Firefox(Browser):
     async def picture(self) -> bytes:
         return base64.b64decode((await self._of_tab("browsingContext.captureScreenshot"))["data"])
 
+    async def last_picture(self, log: IO[bytes]) -> bytes:
+        self._log = log
+        await self._tell("session.subscribe", events=["log.entryAdded"])  # Firefox then sends the page's past entries
+        return await self.picture()
+
     async def run_outside(self, script: str) -> Any:
         answer = f"(async () => {{{script}\n}})().then(found => JSON.stringify(found ?? null))"
         said = await self._tell(
@@ -409,7 +426,8 @@ class Firefox(Browser):
         self._asked += 1
         await self._connection.send_message(json.dumps({"id": self._asked, "method": method, "params": arguments}))
         while (said := json.loads(await self._connection.get_message())).get("id") != self._asked:
-            pass  # an event
+            if self._log and said.get("method") == "log.entryAdded":
+                self._log.write("{level}: {text}\n".format_map(said["params"]).encode(errors="replace"))
         if "error" in said:
             raise RuntimeError(f"{method}: {said['message']}")
         return said["result"]
@@ -417,7 +435,7 @@ class Firefox(Browser):
 
 def _webkit() -> tuple[list[str], dict[str, Any]]:
     (program,) = Path("/usr/lib").glob("*/webkit2gtk-4.1/MiniBrowser")
-    options = {"binary": str(program), "args": ["--automation"]}
+    options = {"binary": str(program), "args": ["--automation", "--enable-write-console-messages-to-stdout=true"]}
     return ["WebKitWebDriver", "--host=127.0.0.1"], {
         "browserName": "MiniBrowser",
         "webkitgtk:browserOptions": options,
@@ -437,7 +455,44 @@ def _chromium(downloads: Path, *, has_toolbar: bool) -> tuple[list[str], dict[st
             *CHROMIUM_OFFLINE,
         ],
     }
-    return ["chromedriver"], {"browserName": "chrome", "goog:chromeOptions": options}
+    return ["chromedriver", "--enable-chrome-logs"], {"browserName": "chrome", "goog:chromeOptions": options}
+
+
+@dataclass
+class _Program:
+    """The process of a browser or its driver, and what a failed test keeps of it."""
+
+    process: Child
+    log: IO[bytes]
+    screenshot: bytes = b""
+
+    @asynccontextmanager
+    async def session(self, made: Browser, wanted: dict[str, Any]) -> AsyncIterator[None]:
+        await made.open(wanted)
+        try:
+            yield
+        except BaseException:  # a timeout, or a failure in another task, arrives as a cancellation
+            try:
+                with trio.fail_after(EVIDENCE_S, shield=True):
+                    self.screenshot = await made.last_picture(self.log)
+            except Exception as error:  # it must not replace the test's own failure
+                self.log.write(f"no screenshot: {error!r}\n".encode())
+            raise
+        finally:
+            with trio.move_on_after(10, shield=True):
+                await made.close()
+
+
+@asynccontextmanager
+async def _running(kind: str, command: list[str]) -> AsyncIterator[_Program]:
+    with tempfile.TemporaryFile("a+b", buffering=0) as log:
+        async with child(command, stdout=(number := log.fileno()), stderr=number) as process:
+            program = _Program(process, log)
+            try:
+                yield program
+            finally:
+                text = os.pread(number, os.fstat(number).st_size, 0)  # the browser shares the file's position
+                closed_browsers.append(Evidence(kind, text, program.screenshot))
 
 
 @asynccontextmanager
@@ -462,14 +517,9 @@ async def driven(
     driver, wanted = _webkit() if kind == "webkit" else _chromium(downloads.absolute(), has_toolbar=has_toolbar)
     port = free_port()
     settings = [f"{key}={value}" for key, value in {**WEBKIT_SETTINGS, "DISPLAY": display}.items()]
-    async with child(["env", *settings, *driver, f"--port={port}"]):
-        made = Browser(port)
-        await made.open(wanted)
-        try:
-            yield made
-        finally:
-            with trio.CancelScope(shield=True), trio.move_on_after(10):
-                await made.close()
+    made = Browser(port)
+    async with _running(kind, ["env", *settings, *driver, f"--port={port}"]) as program, program.session(made, wanted):
+        yield made
 
 
 @asynccontextmanager
@@ -479,20 +529,17 @@ async def _firefox_session(
     path = profile / "WebDriverBiDiServer.json"
     program = ["env", f"DISPLAY={display}", "firefox-esr"] if display else ["firefox-esr", "--headless"]
     command = [*program, "--no-remote", "--profile", str(profile), "--remote-debugging-port", "0"]
-    async with child([*command, "about:blank"]) as process:
+    async with _running("firefox", [*command, "about:blank"]) as running:
         await awaited("Firefox", lambda: path.exists() and path.read_text().endswith("}"), START_S)
         port = json.loads(path.read_text())["ws_port"]
-        async with websocket(f"ws://127.0.0.1:{port}/session") as way:
-            made = Firefox(way)
-            await made.open({})
-            try:
-                yield made
-            finally:
-                with trio.CancelScope(shield=True), trio.move_on_after(10):
-                    await made.close()
+        async with (
+            websocket(f"ws://127.0.0.1:{port}/session", outlasts_cancellation=True) as way,
+            running.session(made := Firefox(way), {}),
+        ):
+            yield made
         if exits_by_itself:
             with within(lambda: "Firefox has not exited"):
-                await process.wait()
+                await running.process.wait()
 
 
 async def _firefox_startup_cache() -> Path:
