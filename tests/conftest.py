@@ -20,7 +20,7 @@ from tests.examples import EXAMPLES
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
 from tests.selection import DEFAULT, MARKERS, TIERS, is_extended, is_traced
 
-pytest_plugins = ["tests.processes"]
+pytest_plugins = ["tests.browser_evidence", "tests.library_caches", "tests.processes"]
 # The support modules in the subdirectories assert too, and their failures should show the values.
 pytest.register_assert_rewrite(
     *{f"tests.{path.parent.name}" for path in Path(__file__).parent.glob("*/__init__.py")} - sys.modules.keys()

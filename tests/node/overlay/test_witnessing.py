@@ -59,6 +59,11 @@ def replica_of(number: int, turn: int) -> bytes:
     return derive(7, "replica", number, turn).randbytes(SIZE)
 
 
+@cache
+def root_of(number: int, turn: int) -> Digest:
+    return segment_root(replica_of(number, turn))
+
+
 class FakeInventory:
     """A fake inventory of the replicas that a node claims to store."""
 
@@ -66,7 +71,7 @@ class FakeInventory:
         self.rows = [self._row(society, number, turn, owner) for turn in range(HELD)]
 
     def _row(self, society: SharedConsensusSetup, number: int, turn: int, owner: int) -> ReplicaEvidence:
-        network, root = society.spec.network, segment_root(replica_of(number, turn))
+        network, root = society.spec.network, root_of(number, turn)
         chunk = Digest(derive(7, "chunk", number, turn).randbytes(32))
         roots = (root, Digest(b"1" * 32), Digest(b"2" * 32))
         deposit = Deposit(network, chunk, SIZE, society.ids[owner], 1, Digest(bytes(32)), roots)
@@ -168,7 +173,7 @@ class Observer(ConsensusOnlyNode):
         return done
 
     def _segments(self, want: Any) -> Any:
-        turn = next(turn for turn in range(HELD + 1) if segment_root(replica_of(self.number, turn)) == want.root)
+        turn = next(turn for turn in range(HELD + 1) if root_of(self.number, turn) == want.root)
         segments = prove_segments(replica_of(self.number, turn), want.indexes)
         if self.lie == "shows other bytes":
             segments = (segments[0]._replace(data=bytes(len(segments[0].data))), *segments[1:])
