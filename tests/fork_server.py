@@ -40,9 +40,11 @@ PYTHON = sys.executable
 PACKAGES = ("consensus", "pipeline", "node", "netsim")
 NEVER_FORKED = ("node.virtual_desktops.sandbox.abstract_sockets", "node.virtual_desktops.processes")
 """A sandbox must hold nothing of another program, and a desktop's supervisor would wait for the extra child."""
+STAND_INS = ("tests.system.liar",)
+"""The tests' own programs that are forked too. They may alter classes, but not what other modules import by name."""
 START_UP_VARIABLES = (b"PYTHON", b"LANG", b"LC_", b"LD_")
 """The prefixes of the variables that take effect before a program's first line."""
-_INHERITED = ("Uid", "Gid", "Groups", "NSpgid", "NSsid", "SigIgn", "CapEff", "NoNewPrivs", "Seccomp", "Cpus_allowed")
+_INHERITED = ("Uid", "Gid", "Groups", "NSpgid", "NSsid", "CapEff", "NoNewPrivs", "Seccomp", "Cpus_allowed")
 _LIMITS = [value for name, value in vars(resource).items() if name.startswith("RLIMIT_") and name != "RLIMIT_CORE"]
 """Every program that holds keys lowers RLIMIT_CORE, so a fork adjusts that one."""
 _PR_SET_PDEATHSIG, _PR_SET_MM, _PR_SET_MM_MAP, _PR_SET_CHILD_SUBREAPER, _PR_GET_CHILD_SUBREAPER = 1, 35, 14, 36, 37
@@ -96,8 +98,8 @@ def parse_command(words, environment, directory):
                 break
             case _:
                 return None
-    is_ours = python == PYTHON and module.partition(".")[0] in PACKAGES and module not in NEVER_FORKED
-    return Program(words, environment, death_signal) if is_ours else None
+    is_ours = module in STAND_INS or (module.partition(".")[0] in PACKAGES and module not in NEVER_FORKED)
+    return Program(words, environment, death_signal) if python == PYTHON and is_ours else None
 
 
 def _status():
@@ -175,6 +177,7 @@ def _fork_or_exec(*arguments):
                 "umask": int(_status()["Umask"], 8) if umask < 0 else umask,
                 "core_limit": resource.getrlimit(resource.RLIMIT_CORE),
                 "blocked_signals": signal.pthread_sigmask(signal.SIG_BLOCK, ()),
+                "ignored_signals": int(_status()["SigIgn"], 16),
                 "has_new_session": has_new_session,
                 "group": group,
             }
@@ -235,6 +238,7 @@ def real_starts():
 
 def _import_lucid():
     from tests.derived_keys import remember_derived_keys
+    from tests.library_caches import cache_libraries
 
     gc.disable()
     remember_derived_keys()
@@ -243,6 +247,7 @@ def _import_lucid():
         for path in sorted((ROOT / package).rglob("*.py")):
             parts = path.relative_to(ROOT).with_suffix("").parts
             importlib.import_module(".".join(parts).removesuffix(".__init__"))
+    cache_libraries()
     gc.freeze()
     gc.enable()
 
@@ -308,6 +313,18 @@ def _open_streams():
         setattr(sys, f"__{name}__", stream)
 
 
+def _ignore_signals(mask):
+    """Ignore the same signals as a new interpreter whose parent ignores those in the mask.
+
+    A run in the background or under nohup ignores some that a daemon then handles, so the server's may differ.
+    """
+    for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:  # Python always ignores these
+        if mask >> (number - 1) & 1:
+            signal.signal(number, signal.SIG_IGN)
+        elif signal.getsignal(number) == signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
+
+
 def _become_program(request, files, caller):
     """Prepare a fork as exec would. Return its command line, or None in the server that it forks for its children."""
     if request.has_new_session:
@@ -324,6 +341,7 @@ def _become_program(request, files, caller):
     theirs.close()
     os.chdir(request.directory)
     os.umask(request.umask)
+    _ignore_signals(request.ignored_signals)
     resource.setrlimit(resource.RLIMIT_CORE, request.core_limit)
     os.environb.clear()
     os.environb.update(request.environment)

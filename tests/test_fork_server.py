@@ -6,6 +6,7 @@ import re
 import signal
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -107,6 +108,23 @@ def test_other_start_up_settings_get_a_real_start(variable):
         surroundings(process.pid)
         assert not is_fork(process.pid)
         process.kill()
+
+
+def test_fork_ignores_the_signals_that_its_parent_ignores_now(request):
+    def observe():
+        with subprocess.Popen(WAITING, stdin=subprocess.PIPE) as process:
+            seen = surroundings(process.pid)["status"], is_fork(process.pid)
+            process.kill()
+        return seen
+
+    for number, handler in ((signal.SIGINT, signal.SIG_IGN), (signal.SIGHUP, signal.SIG_DFL)):
+        request.addfinalizer(partial(signal.signal, number, signal.signal(number, handler)))
+    with serving():
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        with real_starts():
+            status, _ = observe()
+        assert observe() == (status, True)
 
 
 def test_second_server_forks_programs_with_its_settings():

@@ -13,11 +13,12 @@ from node.cli import main
 from node.store.chunks.replicas import ReplicaFiles
 
 _segments, _read = ReplicaFiles.segments, ReplicaFiles.read
+_INVERTED = bytes(reversed(range(256)))
 
 
 def invert(data: bytes) -> bytes:
     """Invert every bit."""
-    return bytes(byte ^ 0xFF for byte in data)
+    return data.translate(_INVERTED)
 
 
 def segments(self: ReplicaFiles, name: Digest, indexes: Sequence[int]) -> tuple[Segment, ...] | None:
