@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from ctypes import CFUNCTYPE, POINTER, byref, c_char_p, c_int, c_size_t, c_uint32, c_void_p
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from consensus.errors import LucidError
 from pipeline.programs import enter
@@ -65,7 +65,12 @@ class PulseError(LucidError):
 class _ServerInfo(ctypes.Structure):
     """The start of pa_server_info."""
 
-    _fields_: Any = (("names", c_char_p * 4), ("sample_spec", c_uint32 * 3), ("sink", c_char_p), ("source", c_char_p))
+    _fields_: ClassVar[Any] = (
+        ("names", c_char_p * 4),
+        ("sample_spec", c_uint32 * 3),
+        ("sink", c_char_p),
+        ("source", c_char_p),
+    )
 
 
 class _RecordStream:
