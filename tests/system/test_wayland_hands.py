@@ -4,6 +4,7 @@ import os
 import shutil
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
+from itertools import cycle
 from pathlib import Path
 
 import pytest
@@ -111,9 +112,11 @@ async def test_keys_follow_a_click_and_the_focus_is_observed(terminal, folder, m
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         injector, *_ = await stack.enter_async_context(open_devices(display))
 
+        turns = cycle(sides.values())
+
         def both_respond():
-            for side in sides.values():
-                play(injector, [side, *CLICK, ["t", "\n"]])
+            # One side at a time: `play` does not wait for the focus, so both keys could reach the same window.
+            play(injector, [next(turns), *CLICK, ["t", "\n"]])
             return all(file.exists() and file.read_text() for file in files)
 
         await awaited("terminals", both_respond)
