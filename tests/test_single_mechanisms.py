@@ -19,7 +19,8 @@ RULES = {
         {
             "pipeline/programs.py",
             *("node/appliance/oci.py", "node/appliance/venv.py"),  # compileall with -I
-            *("netsim/__main__.py", "node/appliance/installed_versions.py", "node/testbed/demo.py"),  # only its path
+            # These use only its path.
+            *("netsim/runs/executor.py", "node/appliance/installed_versions.py", "node/testbed/demo.py"),
         },
         ['[sys.executable, "-m", "node"]', '["python3", "-m", "node"]', "import multiprocessing"],
     ),
@@ -96,7 +97,6 @@ AWAKE_TIME = {
         "node/sessions/replicas/download_audit.py:run",
     ),
     "it only frees what is unused": (
-        "node/alerts/desktop.py:_show",
         "node/joining/sync/server.py:run",
         "node/search/api.py:release_when_idle",
     ),
