@@ -53,6 +53,7 @@ from node.runtime.nursery import bare_nursery
 from node.tor.control import TorClosedError, TorCommandError, TorControl, TorUnreachableError, open_control
 from node.tor.process import OWN_TORRC_ONLY
 from pipeline.child import Child, child
+from pipeline.patience import move_on_when_stalled
 from pipeline.programs import enter
 from pipeline.system_packages import missing_program
 
@@ -461,7 +462,7 @@ async def _connect_when_ready(node: TorNode) -> AsyncIterator[TorControl]:
 @contextmanager
 def _stage(what: str, node: TorNode) -> Iterator[None]:
     """Limit a startup stage to _STAGE_S, and name the stage in the error."""
-    with trio.move_on_after(_STAGE_S) as scope:
+    with move_on_when_stalled(_STAGE_S, node.running().pid) as scope:
         yield
     if scope.cancelled_caught:
         raise NoTorNetworkError(f"{what} within {_STAGE_S:g} s: {_last_log_lines(node)}")

@@ -21,6 +21,7 @@ from consensus.ids import Millis
 from pipeline.channels import send_promptly
 from pipeline.child import GRACE_S, Child, child
 from pipeline.clock import uptime_ms
+from pipeline.patience import move_on_when_stalled
 from pipeline.programs import python_command
 from pipeline.proofs import wording
 from pipeline.proofs.wording import WordedError, Wording, join_reasons, public_part
@@ -159,7 +160,7 @@ async def probe(names: Sequence[str] | None = None) -> Encoder:
     for name in known if names is None else names:
         if (encoder := named(name)) is None:
             raise NoEncoderError(f"unknown encoder {name!r}: choose one of {', '.join(known)}")
-        status, _, stderr = await _run_check("--encoder", name)
+        status, _, stderr = await _run_check("the encoder", "--encoder", name)
         if not status:
             return encoder
         reasons.append(f"{name}: {stderr}")
@@ -189,7 +190,8 @@ async def resolve(display: str, view: CaptureView) -> CaptureView:
 async def _probe_display(display: str, view: CaptureView | None) -> tuple[int, int, str]:
     try:
         async with feed(view.portal if view else None) as fds:
-            status, output, stderr = await _run_check("--display", display, *_view_arguments(view), portal_fds=fds)
+            words = ("--display", display, *_view_arguments(view))
+            status, output, stderr = await _run_check(f"the display {display}", *words, portal_fds=fds)
     except NoEncoderError as error:
         raise NoDisplayError(str(error)) from error
     if status:
@@ -217,16 +219,16 @@ def _portal_arguments(fds: Sequence[int]) -> list[str]:
     return [f"--portal={fd}" for fd in fds]
 
 
-async def _run_check(*words: str, portal_fds: Sequence[int] = ()) -> tuple[int, bytes, str]:
+async def _run_check(subject: str, *words: str, portal_fds: Sequence[int] = ()) -> tuple[int, bytes, str]:
     """Run the screen process for a single check. Return its exit status, its stdout and the last line of its stderr."""
     result = None
     command = _command(*words, *_portal_arguments(portal_fds))
-    with trio.move_on_after(PROBE_S):
+    with move_on_when_stalled(PROBE_S):
         result = await trio.run_process(
             command, capture_stdout=True, capture_stderr=True, check=False, pass_fds=portal_fds
         )
     if result is None:
-        return 1, b"", f"no response within {PROBE_S:.0f} s"
+        return 1, b"", f"{subject} delivered no picture within {PROBE_S:.0f} s: check that it is not frozen"
     return result.returncode, result.stdout, _last_line(result.stderr)
 
 
@@ -403,10 +405,10 @@ async def _run(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_keep_tail, stderr, tail, silenced)
             nursery.start_soon(_end, stop, steering, asking, screen)
-            reason = await _read(stdout, inbox, outlet, bounds, FIRST_PICTURE_S if portal_fds else 0)
+            reason = await _read(screen.pid, stdout, inbox, outlet, bounds, FIRST_PICTURE_S if portal_fds else 0)
             if not reason:
                 reason = wording.NOT_ENDED
-                with trio.move_on_after(GRACE_S):
+                with move_on_when_stalled(GRACE_S, screen.pid):
                     status = await screen.wait()
                     await silenced.wait()
                     reason = "" if stop.is_set() and not status else _describe_exit(status, tail)
@@ -416,7 +418,12 @@ async def _run(
 
 
 async def _read(
-    stdout: trio.abc.ReceiveStream, inbox: ScreenMessageParser, outlet: _FrameSender, bounds: Limits, opening_s: float
+    pid: int,
+    stdout: trio.abc.ReceiveStream,
+    inbox: ScreenMessageParser,
+    outlet: _FrameSender,
+    bounds: Limits,
+    opening_s: float,
 ) -> str:
     """Forward messages until the output ends. Return the reason if reading is abandoned earlier.
 
@@ -425,10 +432,10 @@ async def _read(
     sent = outlet.sent
     while True:
         data = None
+        is_starting = outlet.sent == sent
         extra_s = opening_s if outlet.away else 0
-        if outlet.sent == sent:
-            extra_s = max(opening_s, bounds.starting_s)
-        with trio.move_on_after(bounds.silent_s + extra_s) as wait:
+        silent_s = bounds.silent_s + (max(opening_s, bounds.starting_s) if is_starting else extra_s)
+        with move_on_when_stalled(silent_s, pid) if is_starting else trio.move_on_after(silent_s) as wait:
             data = await stdout.receive_some(READ_BYTES)
         if data is None:
             outlet.away |= outlet.sent > 0  # a server that hangs may return, like one that is gone
@@ -461,7 +468,8 @@ async def _end(stop: trio.Event, steering: CaptureControl, asking: trio.abc.Asyn
     await stop.wait()
     steering.connect(None)
     await asking.aclose()
-    await trio.sleep(GRACE_S)
+    with move_on_when_stalled(GRACE_S, screen.pid):
+        await trio.sleep_forever()
     screen.signal(signal.SIGKILL)
 
 

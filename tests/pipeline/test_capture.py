@@ -59,6 +59,9 @@ def until_stopped():
 
 Fake = Callable[[str], None]
 
+GONE = 1 << 30
+"""The ID of no process."""
+
 
 @pytest.fixture
 def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Fake:
@@ -206,7 +209,7 @@ async def test_process_that_starts_slowly_is_not_replaced_by_another_slow_one(au
         return b""
 
     output, outlet = SimpleNamespace(receive_some=start), SimpleNamespace(sent=1, away=True)
-    assert bool(await _read(output, None, outlet, Limits(), 0)) == is_replaced
+    assert bool(await _read(GONE, output, None, outlet, Limits(), 0)) == is_replaced
 
 
 async def test_halted_recorder_does_not_blame_the_display(autojump_clock) -> None:
@@ -215,7 +218,7 @@ async def test_halted_recorder_does_not_blame_the_display(autojump_clock) -> Non
         await trio.sleep_forever()
 
     output, outlet = SimpleNamespace(receive_some=halt), SimpleNamespace(sent=1, away=False)
-    assert await _read(output, None, outlet, Limits(), 0) == "the recorder itself was held up"
+    assert await _read(GONE, output, None, outlet, Limits(), 0) == "the recorder itself was held up"
 
 
 async def test_malformed_output_restarts_process(fake: Fake) -> None:

@@ -15,6 +15,7 @@ import trio
 from consensus.ids import Digest
 from node.exits import UnavailableError
 from pipeline.child import Child, child
+from pipeline.patience import move_on_when_stalled
 from pipeline.programs import python_command
 
 START_S: Final = 60.0
@@ -132,7 +133,7 @@ async def sandbox(
         with output:
             stream = trio.lowlevel.FdStream(os.dup(output.fileno()))
         async with stream:
-            with trio.move_on_after(START_S):
+            with move_on_when_stalled(START_S, process.pid):
                 while not line.endswith(b"\n") and (part := await stream.receive_some()):
                     line += part
             if not line.endswith(b"\n"):
