@@ -4,6 +4,9 @@ Five nodes connect over a private Tor network and run their chain. One of them r
 sealed: a virtual one with a test card, or the real one with LUCID_RECORD=screen. Once the anchors are final, a proof
 bundle is exported and verified offline with only the network file. A tampered copy is rejected, and the video is
 extracted. Every step uses the same commands as a user.
+
+Without tor the same daemons connect over loopback, and without Xvfb the screen process draws the test card itself.
+Only this demonstration makes that choice: a node takes its transport from its network file.
 """
 
 import argparse
@@ -16,8 +19,8 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
+from contextlib import asynccontextmanager
+from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -25,65 +28,129 @@ from typing import Any, Final
 import trio
 
 from consensus.ids import SessionId
-from node.control.client import NoDaemonError
+from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
+from node.files.file_lock import file_lock
 from node.home.data_directory import Home, demo_source, display
 from node.network_spec.network_file import Carrier
 from node.runtime import entrypoint as program
 from node.sessions.calls import ANCHORS
+from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 from node.sessions.records import load
 from node.store.reading import has_store, read_only
+from node.testbed.activity import survey_activity
 from node.testbed.cli_runner import ask_in_thread, command, run_command, sealing_signal
-from node.testbed.devnet import POLL_S, Devnet, devnet
-from node.text.console import Console, clock, size
+from node.testbed.devnet import POLL_S, Devnet, DevNode, devnet
+from node.text.console import Console, clock, format_count, size
 from node.virtual_desktops.x_server import NoDisplayError, virtual_display
 from pipeline.child import child
+from pipeline.patience import move_on_when_stalled
 from pipeline.programs import enter, python_command
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.manifest import Chunk
 from pipeline.session import cause
+from pipeline.sources.messages import GENERATED_DISPLAY
+from pipeline.sources.testcard import SIZE
 from pipeline.stream import Stream
 
 RUN: Final = Path(__file__).parents[2] / ".run"
 """The directory in the checkout where the demonstration leaves its files."""
 CHUNKS: Final = 3
 NODES: Final = 5
-SCREEN: Final = (1280, 720)
 CHUNK_BYTES: Final = "5000000:8000000"
 """Smaller than the default, so that the demonstration takes two minutes."""
-TIMEOUT_S: Final = 600.0
+TIMEOUT_S: Final = 300.0
+"""The timeout of each step, apart from the time in which the processes are working."""
+
+
+@dataclass(frozen=True, slots=True)
+class DemoPlan:
+    """How the nodes connect, and what is recorded."""
+
+    carrier: Carrier
+    display: str | None
+    """None stands for a virtual desktop."""
+    notice: str
+    """What replaces missing programs; empty if nothing does."""
+
+
+def plan_demonstration(transport: str | None) -> DemoPlan:
+    """Replace what is neither installed nor asked for. Raises UsageError."""
+    replacements = dict[str, str]()
+    if transport is None and not (shutil.which("tor") and shutil.which("tor-gencert")):
+        transport, replacements["tor"] = "loopback", "loopback replaces Tor"
+    screen = _chosen_screen()
+    if screen is None and not shutil.which("Xvfb"):
+        screen, replacements["Xvfb"] = GENERATED_DISPLAY, "generated frames replace the desktop"
+    notice = (
+        f"Without {' and '.join(replacements)}, {' and '.join(replacements.values())}; "
+        "for the real thing, run `./lucid setup`."
+    )
+    return DemoPlan(Carrier[(transport or "tor").upper()], screen, notice if replacements else "")
+
+
+def _chosen_screen() -> str | None:
+    if (source := demo_source()) is None:
+        return None
+    if source != "screen":
+        raise UsageError(f"LUCID_RECORD={source} is invalid: set it to screen, or unset it to use a virtual desktop")
+    if (name := display()) is None:
+        raise UsageError("LUCID_RECORD=screen needs a display: set DISPLAY, or unset LUCID_RECORD to use a virtual one")
+    return name
 
 
 @dataclass(frozen=True, slots=True)
 class Demonstration:
-    """The demonstration's directory, the recording node, and the console."""
+    """The demonstration's directory, its running network, and the console."""
 
     root: Path
-    home: Home
+    plan: DemoPlan
+    net: Devnet
     console: Console
+
+    @property
+    def owner(self) -> DevNode:
+        """The node that records."""
+        return self.net.nodes[1]
+
+    @property
+    def home(self) -> Home:
+        """The owner's data directory."""
+        return self.owner.home
+
+    async def wait_for(self, what: str, has_happened: Callable[[], Awaitable[bool]]) -> None:
+        """Poll the network until something has happened. Raises UnavailableError, at once if a node has exited."""
+        last_error = ""
+        with move_on_when_stalled(TIMEOUT_S):
+            while True:
+                await self.net.refresh()
+                try:
+                    if await has_happened():
+                        return
+                except (NoDaemonError, DaemonStartingError, DaemonUnresponsiveError) as error:
+                    last_error = f" ({error})"
+                await trio.sleep(POLL_S)
+        raise UnavailableError(f"timed out waiting for {what}{last_error}: see {_short(self.home.log)}")
 
     async def ask(self, *words: str, expected: int = DONE, home: Path | None = None) -> dict[str, Any]:
         """Run a command and return its result. Raises UnavailableError for an unexpected exit code."""
         return await trio.to_thread.run_sync(run_command, home or self.home.path, words, (), expected)
 
 
+def _short(path: Path) -> str:
+    """Return a path relative to the working directory, unless that is longer."""
+    return min(os.path.relpath(path), str(path), key=len)
+
+
 @asynccontextmanager
-async def _desktop() -> AsyncIterator[tuple[str, str]]:
+async def _desktop(name: str | None) -> AsyncIterator[tuple[str, str]]:
     """Yield the display to record, and a description of it."""
-    source = demo_source()
-    if source == "screen":
-        name = display()
-        if name is None:
-            raise UsageError(
-                "LUCID_RECORD=screen needs a display: set DISPLAY, or unset LUCID_RECORD to use a virtual one"
-            )
-        yield name, f"the screen {name}"
+    if name is not None:
+        yield name, "generated frames of a moving test card" if name == GENERATED_DISPLAY else f"the screen {name}"
         return
-    if source is not None:
-        raise UsageError(f"LUCID_RECORD={source} is invalid: set it to screen, or unset it to use a virtual desktop")
     card = python_command("pipeline.sources.testcard", "--display")
-    async with virtual_display(*SCREEN) as name, child([*card, name]):
-        yield name, f"a virtual desktop {name} with a moving test card"
+    async with virtual_display(*SIZE) as virtual, child([*card, virtual]):
+        yield virtual, f"a virtual desktop {virtual} with a moving test card"
 
 
 def _progress(stage: Demonstration) -> list[Chunk]:
@@ -99,21 +166,25 @@ def _progress(stage: Demonstration) -> list[Chunk]:
 
 async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], float]:
     began = time.monotonic()
-    async with _desktop() as (name, what):
-        stage.console.say(f"Recording {what} until {chunks} chunks are sealed (less than a minute) …")
+    async with _desktop(stage.plan.display) as (name, what):
+        stage.console.say(f"Recording {what} to fill {format_count(chunks, 'chunk')} …")
         progress = stage.console.progress("recorded")
-        words = ("record", "--display", name, "--chunk-bytes", CHUNK_BYTES)
+        words = ["record", "--display", name, "--chunk-bytes", CHUNK_BYTES]
+        if name == GENERATED_DISPLAY:
+            words.append("--no-audit")  # there are no windows or keys to observe
         with open(stage.root / "record.log", "wb") as log:
             recorder = subprocess.Popen(  # noqa: ASYNC220 - forked by this thread, which outlives it
                 command(stage.home.path, words), stdout=subprocess.PIPE, stderr=log
             )
             try:
-                while recorder.poll() is None and time.monotonic() - began < TIMEOUT_S:
-                    video = [chunk for chunk in _progress(stage) if chunk.stream is Stream.VIDEO]
-                    progress.update(sum(chunk.plain for chunk in video), f"({len(video)} chunks)")
-                    if len(video) >= chunks:
-                        break
-                    await trio.sleep(0.5)
+                # A real screen that stands still fills no chunk. What it has shown by then is verified all the same.
+                with move_on_when_stalled(2 * TIMEOUT_S, recorder.pid):
+                    while recorder.poll() is None:
+                        video = [chunk for chunk in _progress(stage) if chunk.stream is Stream.VIDEO]
+                        progress.update(sum(chunk.plain for chunk in video), f"({len(video)} chunks)")
+                        if len(video) >= chunks:
+                            break
+                        await trio.sleep(POLL_S)
             finally:
                 recorder.send_signal(sealing_signal())
                 with trio.CancelScope(shield=True):  # the display must outlive the recording
@@ -126,11 +197,11 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
 
 
 def _tamper(stage: Demonstration, bundle: Path, session: SessionId) -> tuple[Path, str]:
-    """Copy the bundle with one bit flipped in the second chunk; return the copy and the chunk's name."""
+    """Copy the bundle with one bit flipped in a chunk; return the copy and the chunk's name."""
     with read_only(stage.home.store) as reader:
         kept = load(reader, session)
     assert kept is not None
-    victim = kept.chunks[1]
+    victim = kept.chunks[:2][-1]
     copy = bundle.with_suffix(".tampered.tar")
     data = bytearray(bundle.read_bytes())
     for entry in entries(memoryview(bytes(data))):
@@ -141,51 +212,45 @@ def _tamper(stage: Demonstration, bundle: Path, session: SessionId) -> tuple[Pat
     return copy, victim.name
 
 
-async def _wait_connected(net: Devnet, console: Console) -> None:
-    while net.connected_s is None:
-        await net.refresh()
-        await trio.sleep(POLL_S)
-    console.say(f"All {len(net.nodes)} nodes are connected after {net.connected_s:.0f} s.")
+async def _wait_until_ready(stage: Demonstration) -> None:
+    async def is_connected() -> bool:
+        return stage.net.connected_s is not None
+
+    async def has_coins() -> bool:
+        return bool(int((await ask_in_thread(stage.home.path, ANCHORS))["wei"] or 0))
+
+    await stage.wait_for("the nodes to find each other", is_connected)
+    stage.console.say(f"All {NODES} nodes are connected after {stage.net.connected_s:.0f} s.")
+    await stage.wait_for("the chain to grant the coins that anchors cost", has_coins)
 
 
-async def _coins(stage: Demonstration) -> None:
-    """Wait until the chain has granted the recording node the coins that its anchors cost."""
-    with trio.move_on_after(TIMEOUT_S):
-        while True:
-            with suppress(NoDaemonError, CommandError):
-                anchors = await ask_in_thread(stage.home.path, ANCHORS)
-                if int(anchors["wei"] or 0):
-                    return
-            await trio.sleep(POLL_S)
-    raise UnavailableError(
-        f"the node in {stage.home.path} was not registered on the chain within {TIMEOUT_S:.0f} s: see its log"
-    )
+async def _wait_until_safe(stage: Demonstration, session: str) -> None:
+    async def is_final() -> bool:
+        anchors = (await ask_in_thread(stage.home.path, ANCHORS))["sessions"].get(session)
+        if anchors is None or anchors["state"] != "final":
+            return False
+        return bool((await stage.ask("verify", session))["anchored"] == "final")
+
+    async def is_replicated() -> bool:
+        status = stage.net.said.get(stage.owner.number)
+        return status is not None and status["sessions_replicated"] > 0
+
+    stage.console.say("Waiting for the session's anchors to become final, and for its copies …")
+    await stage.wait_for("the session's anchors to become final", is_final)
+    await stage.wait_for("the other nodes to store the session", is_replicated)
 
 
-async def _export_when_final(stage: Demonstration, session: str, bundle: Path) -> None:
-    """Export the session once its anchors are final."""
-    stage.console.say("Waiting for the session's anchors to become final …")
-    with trio.move_on_after(TIMEOUT_S):
-        while True:
-            anchors = (await ask_in_thread(stage.home.path, ANCHORS))["sessions"].get(session)
-            is_final = anchors is not None and anchors["state"] == "final"
-            if is_final and (await stage.ask("verify", session))["anchored"] == "final":
-                await stage.ask("export", session, "--with-chunks", "--anchored", "--out", str(bundle))
-                return
-            await trio.sleep(POLL_S)
-    raise UnavailableError(f"the session's anchors did not become final within {TIMEOUT_S:.0f} s: see {stage.home.log}")
-
-
-async def _show(root: Path, console: Console, transport: str, chunks: int, *, keep: bool) -> int:
+async def _show(root: Path, console: Console, transport: str | None, chunks: int, *, keep: bool) -> int:
+    plan = plan_demonstration(transport)
+    if plan.notice:
+        console.warn(plan.notice)
     folder = root / "net"
     if folder.exists():
         await trio.to_thread.run_sync(shutil.rmtree, folder)
-    root.mkdir(parents=True, exist_ok=True)
-    console.say(f"Starting {NODES} nodes over {transport} in {folder} …")
-    async with devnet(folder, NODES, Carrier[transport.upper()]) as net:
-        await _wait_connected(net, console)
-        stage = Demonstration(root, net.nodes[1].home, console)
-        await _coins(stage)
+    console.say(f"Starting {NODES} nodes over {plan.carrier.name.lower()} in {_short(folder)} …")
+    async with devnet(folder, NODES, plan.carrier) as net:
+        stage = Demonstration(root, plan, net, console)
+        await _wait_until_ready(stage)
         code = await _record_and_verify(stage, chunks)
         if keep and code == DONE:
             console.say("The network keeps running. Press Ctrl-C to stop it.")
@@ -202,7 +267,12 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
     bundle = root / f"{short}.bundle.tar"
     video = root / f"{short}.mp4"
     network = root / f"{short}.network"
-    await _export_when_final(stage, recorded["session"], bundle)
+    page = root / f"{short}.html"
+    await _wait_until_safe(stage, recorded["session"])
+    export = ("export", recorded["session"], "--anchored", "--out")
+    await stage.ask(*export, str(bundle), "--with-chunks")
+    fits_page = bundle.stat().st_size <= EMBEDDED_BYTES_MAX
+    await stage.ask(*export, str(page), "--in-page", *["--with-chunks"] * fits_page)
     shutil.copyfile(stage.home.network, network)
     offline = ("--network", str(network), "--require", "final")
     verdict = await stage.ask("verify", str(bundle), *offline, home=root / "auditor")
@@ -229,22 +299,29 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
         ("closed", f"slot {closed['slot']}, block {closed['block'][:12]}"),
         ("verified offline", f"{size(verdict['bytes'])} checked, final; trusting the {verdict['trust']}"),
         ("one bit flipped", f"refused: {caught[0]['chunk']}: {caught[0]['reason']}"),
-        ("playable video", str(video)),
+        ("playable video", _short(video)),
+        ("auditor's page", f"{_short(page)}, which checks the proof in any browser"),
     )
-    for name, value in rows:
-        console.say(f"  {name:<16} {value}")
-    program = str(Path(sys.executable).with_name("lucid-node"))
-    where = ["--home", str(stage.home.path)]
-    console.say("Try these next:")
-    for words in (
-        ["verify", str(bundle), *offline[:2]],
-        ["verify", str(copy), *offline[:2]],
-        ["sessions", *where],
-        ["play", short, "--stream", "audit", "--out", "audit.jsonl", *where],
-    ):
-        console.say(f"  {shlex.join([program, *words])}")
+    activity = await survey_activity(stage.net, stage.owner)
+    console.say("The network:", *(f"  {line}" for line in activity.lines()))
+    console.say("The recording:", *(f"  {name:<16} {value}" for name, value in rows))
+    lucid_node = _short(Path(sys.executable).with_name("lucid-node"))
+    where = ["--home", _short(stage.home.path)]
+    suggestions = [
+        *[["xdg-open", _short(page)]] * bool(shutil.which("xdg-open")),
+        [lucid_node, "verify", _short(bundle), "--network", _short(network)],
+        [lucid_node, "verify", _short(copy), "--network", _short(network)],
+        [lucid_node, "sessions", *where],
+    ]
+    is_generated = stage.plan.display == GENERATED_DISPLAY
+    if not is_generated:
+        trail = _short(root / f"{short}.jsonl")
+        suggestions.append([lucid_node, "extract", short, "--stream", "audit", "--out", trail, *where])
+    console.say("Try these next:", *(f"  {shlex.join(words)}" for words in suggestions))
     recording = {"session": session, "chunks": recorded["chunks"], "root": recorded["root"], "video": str(video)}
-    console.result({**recording, "bundle": str(bundle), "network": str(network), "anchored": verdict["anchored"]})
+    proof = {"bundle": str(bundle), "network": str(network), "page": str(page), "anchored": verdict["anchored"]}
+    setting = {"transport": stage.plan.carrier.name.lower(), "generated": is_generated}
+    console.result({**recording, **proof, **setting, **asdict(activity)})
     return DONE
 
 
@@ -275,18 +352,25 @@ def main() -> int:
     )
     parser.add_argument("--keep", action="store_true", help="leave the network running until Ctrl-C")
     parser.add_argument(
-        "--transport", choices=("tor", "loopback"), default="tor", help="how the nodes connect (default: tor)"
+        "--transport",
+        choices=("tor", "loopback"),
+        help="how the nodes connect (default: tor, or loopback if tor cannot be installed)",
     )
     parser.add_argument("--root", type=Path, default=RUN, help="the working directory (default: .run)")
     program.open_streams()
     options = parser.parse_args()
+    if options.chunks < 1:
+        parser.error("--chunks must be at least 1")
     console = Console(as_json=options.json)
 
     show = partial(_show, options.root.absolute(), console, options.transport, options.chunks, keep=options.keep)
 
     def work() -> int:
+        options.root.mkdir(parents=True, exist_ok=True)
+        busy = UnavailableError(f"a demonstration is running in {_short(options.root)}: stop it, or use another --root")
         try:
-            return trio.run(_interruptible, show)
+            with file_lock(options.root, busy=busy):
+                return trio.run(_interruptible, show)
         except* NoDisplayError as group:
             raise UnavailableError(str(cause(group))) from group
 

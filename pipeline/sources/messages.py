@@ -21,6 +21,8 @@ RATE_MIN: Final = 64_000
 """The bytes per second for SLOWEST_LINK. However slow a guest claims to be, a 720p page is then sharp within 5 s."""
 _STEPS: Final = 8
 """The codes for each doubling of a link's rate."""
+GENERATED_DISPLAY: Final = "lucid-test-card"
+"""The name of a display that the screen process draws itself, for a demonstration without a window system."""
 NO_SERVER: Final = 3
 """Exit status of a single check if the display does not exist."""
 NEEDS_PORTAL: Final = 4

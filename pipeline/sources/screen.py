@@ -34,6 +34,7 @@ from pipeline.sources.encoding.segment import SegmentEncoder, SendMessage
 from pipeline.sources.encoding.throttle import Thermometer, Throttle
 from pipeline.sources.messages import (
     CONGESTED_LINK,
+    GENERATED_DISPLAY,
     KEYFRAME,
     NEEDS_PORTAL,
     NO_SERVER,
@@ -81,6 +82,10 @@ def open_screen(display: str, part: CaptureTarget, hidden: RedactionRules) -> Sc
 
         _refuse_covered_windows(display, hidden)
         return PortalScreen(part.portal.fd, hidden.zones, part.portal.fps)
+    if display == GENERATED_DISPLAY:
+        from pipeline.sources.testcard import GeneratedScreen
+
+        return GeneratedScreen()
     session = find_socket(display)
     if ":" in display and (screen := _open_x(display, part, hidden, may_be_wayland=session is not None)) is not None:
         return screen

@@ -2,7 +2,7 @@
 
 `python -m pipeline.sources.testcard --display :N [--seconds S] [--busy PERCENT]` fills a display with scrolling lines,
 moving boxes and noise. The noise determines the bit rate: at 1280x720, 15 frames per second and the default level, one
-minute fills about three chunks.
+minute fills about three chunks. `GeneratedScreen` draws the same card without a display.
 
 The clock is a band of 2 x 28 squares along the top edge, white for 1: 48 bits of Unix milliseconds, most significant
 first, then their CRC-8. Each square is 1/32 of the width, so the clock survives compression and scaling. Only the
@@ -12,21 +12,27 @@ middle half of a square is read, which avoids blur and ringing from its neighbou
 import argparse
 import random
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+import numpy as np
 from Xlib import X
 
 from consensus.ids import Millis
 from pipeline.clock import wall_ms
 from pipeline.programs import enter
+from pipeline.sources.source import Picture
 from pipeline.sources.x11.display import open_display
+from pipeline.sources.x11.viewport import Area
 
 COLUMNS: Final = 28
 ROWS: Final = 2
 TIME_BITS: Final = 48
 BUSY_PERCENT: Final = 12
+SIZE: Final = (1280, 720)
 
+_PAPER: Final = 0xF4F4F4
+_INK: Final = 0x202020
 _DOUBTFUL: Final = range(96, 160)
 _NOISE_SIDE: Final = 512
 _PUT_BYTES: Final = 200_000  # below X11's largest request, 256 KiB
@@ -107,19 +113,17 @@ class Card:
         height = self._height
         offset = frame * 3 % height
         self._back.copy_area(self._gc, self._page, 0, offset, width, height, 0, 0)
-        for number, colour in enumerate((0xC03030, 0x3030C0, 0x30A030)):
-            moved = frame * (5 + 2 * number)
-            self._box(colour, _bounce(moved, width - 120), height // 3 + _bounce(moved // 2, height // 3), 120, 90)
+        for box in _moving_boxes(frame, width, height):
+            self._box(*box)
         for x in range(0, width, _NOISE_SIDE):
             for y in range(height - self._noise_height, height, _NOISE_SIDE):
                 part = min(_NOISE_SIDE, height - y)
                 left = self._random.randrange(_NOISE_SIDE)
                 top = self._random.randrange(_NOISE_SIDE)
                 self._back.copy_area(self._gc, self._noise, left, top, _NOISE_SIDE, part, x, y)
-        self._box(0, 0, 0, width, ROWS * (width // 32) + width // 64)
+        self._box(0, 0, 0, width, _clock_height(width))
         self._gc.change(foreground=0xFFFFFF)
-        lit = [square for square, bit in zip(squares(width), clock_bits(ms), strict=True) if bit]
-        self._back.poly_fill_rectangle(self._gc, lit)
+        self._back.poly_fill_rectangle(self._gc, _lit_squares(width, ms))
         self._window.copy_area(self._gc, self._back, 0, 0, width, height, 0, 0)
         self._connection.sync()
 
@@ -130,17 +134,10 @@ class Card:
     def _text(self) -> Any:
         """Draw a page two screens high with identical halves, so that scrolling wraps. Bars represent words."""
         page = self._window.create_pixmap(self._width, 2 * self._height, self._depth)
-        self._gc.change(foreground=0xF4F4F4)
+        self._gc.change(foreground=_PAPER)
         page.fill_rectangle(self._gc, 0, 0, self._width, 2 * self._height)
-        words = []
-        for y in range(6, self._height - 12, 18):
-            x = 10
-            while x < self._width - 20:
-                length = self._random.randrange(8, 90)
-                words += [(x, y, length, 9), (x, y + self._height, length, 9)]
-                x += length + 8
-        self._gc.change(foreground=0x202020)
-        page.poly_fill_rectangle(self._gc, words)
+        self._gc.change(foreground=_INK)
+        page.poly_fill_rectangle(self._gc, list(_words(self._random, self._width, self._height)))
         return page
 
     def _static(self) -> Any:
@@ -153,6 +150,82 @@ class Card:
             pixels = b"".join(bytes((level,)) * 4 for level in self._random.randbytes(side * height))
             noise.put_image(self._gc, 0, y, side, height, X.ZPixmap, self._depth, 0, pixels)
         return noise
+
+
+class GeneratedScreen:
+    """The test card as a ScreenSource, which moves on with each frame. It needs no window system and no font."""
+
+    def __init__(self) -> None:
+        width, height = SIZE
+        self._random = random.Random(7)  # noqa: S311 - a picture, not a secret
+        self._frame = 0
+        self._page = np.full((2 * height, width), _PAPER, "<u4")
+        for x, y, w, h in _words(self._random, width, height):
+            self._page[y : y + h, x : x + w] = _INK
+
+    def identity(self) -> str:
+        """Return nothing: there is no window or monitor to choose."""
+        return ""
+
+    def area(self) -> Area:
+        """Return the card's fixed size."""
+        return Area(0, 0, *SIZE)
+
+    def changed(self) -> bool:
+        """Return True: every frame differs."""
+        return True
+
+    def change_fd(self) -> None:
+        """Return None: a change is always pending."""
+
+    def needs_polling(self) -> bool:
+        """Return False: a change is always pending."""
+        return False
+
+    def grab(self, area: Area, *, whole: bool) -> Picture:
+        """Draw the next frame, or with `whole` the current one again."""
+        width, height = area.width, area.height
+        self._frame += not whole
+        offset = self._frame * 3 % height
+        pixels = self._page[offset : offset + height].copy()
+        pixels[: _clock_height(width)] = 0
+        clock = [(0xFFFFFF, *square) for square in _lit_squares(width, wall_ms())]
+        for colour, x, y, w, h in (*_moving_boxes(self._frame, width, height), *clock):
+            pixels[y : y + h, x : x + w] = colour
+        channels = pixels.view(np.uint8).reshape(height, width, 4)
+        rows = height * BUSY_PERCENT // 100
+        channels[-rows:] = np.frombuffer(self._random.randbytes(rows * width), np.uint8).reshape(rows, width, 1)
+        return Picture(channels)
+
+    def is_dark(self, area: Area) -> bool:  # noqa: ARG002 - shared interface
+        """Return False: the card is never black."""
+        return False
+
+    def close(self) -> None:
+        """Do nothing: the card holds only memory."""
+
+
+def _words(chance: random.Random, width: int, height: int) -> Iterator[tuple[int, int, int, int]]:
+    for y in range(6, height - 12, 18):
+        x = 10
+        while x < width - 20:
+            length = chance.randrange(8, 90)
+            yield from ((x, y, length, 9), (x, y + height, length, 9))
+            x += length + 8
+
+
+def _moving_boxes(frame: int, width: int, height: int) -> Iterator[tuple[int, int, int, int, int]]:
+    for number, colour in enumerate((0xC03030, 0x3030C0, 0x30A030)):
+        moved = frame * (5 + 2 * number)
+        yield colour, _bounce(moved, width - 120), height // 3 + _bounce(moved // 2, height // 3), 120, 90
+
+
+def _clock_height(width: int) -> int:
+    return ROWS * (width // 32) + width // 64
+
+
+def _lit_squares(width: int, ms: Millis) -> list[tuple[int, int, int, int]]:
+    return [square for square, bit in zip(squares(width), clock_bits(ms), strict=True) if bit]
 
 
 def _bounce(moved: int, room: int) -> int:

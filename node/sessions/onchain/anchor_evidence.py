@@ -154,7 +154,7 @@ def gather_without_hand_overs(
             f"a proof spans {HEADERS_MAX:,} blocks at most, and this session needs {after - first:,}: "
             "record shorter sessions"
         )
-    whole = replace(end or newest, headers=tuple(_load_block(rows, at).header for at in range(first, after)))
+    whole = replace(end or newest, headers=tuple(load_block(rows, at).header for at in range(first, after)))
     return AnchorEvidence(whole, tuple(_anchor(transaction, rows, chain) for transaction in final))
 
 
@@ -184,7 +184,7 @@ def _prove_old_block(rows: RowSource, last: int, height: int, trust: TrustPoint)
     """Prove a block by the first checkpoint after it that was made final; None if that took more than NEAR blocks."""
     log = _log(rows)
     for span in (LATER, NEAR):
-        chain = (_load_block(rows, at) for at in range(last, min(last + span, height + 1)))
+        chain = (load_block(rows, at) for at in range(last, min(last + span, height + 1)))
         try:
             proven = prove_old(trust, chain, _block(rows, last), log)
         except MalformedError as error:
@@ -237,7 +237,8 @@ def _block(rows: RowSource, height: int) -> Digest:
     return Digest(row)
 
 
-def _load_block(rows: RowSource, height: int) -> Block:
+def load_block(rows: RowSource, height: int) -> Block:
+    """Return the block at a height. Raises NotAnchoredError."""
     data = rows.get("blocks", (_block(rows, height),))
     if data is None:
         raise NotAnchoredError(f"this node has no block {height}: it started from a later checkpoint")
