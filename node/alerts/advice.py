@@ -695,7 +695,7 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "clock.unsynchronised": Advice(
             "This computer's clock is not set automatically, so recordings may get a wrong time.",
-            "Turn on automatic date and time in the system's settings, or install `systemd-timesyncd`.",
+            "Turn on automatic date and time in the system's settings, or run `timedatectl set-ntp true`.",
         ),
     },
     "Findings of `--online`": {

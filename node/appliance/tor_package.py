@@ -27,7 +27,7 @@ KEYRING_PACKAGE: Final = "deb.torproject.org-keyring"
 _APT_HELPER: Final = "/usr/lib/apt/apt-helper"
 _APT_GET: Final = (
     *("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-y", "-q"),
-    *("-o", "DPkg::Lock::Timeout=120", "-o", "Dpkg::Options::=--force-confold"),
+    *("-o", "APT::Get::Remove=false", "-o", "DPkg::Lock::Timeout=120", "-o", "Dpkg::Options::=--force-confold"),
 )
 _UNATTENDED_UPGRADES: Final = b'Unattended-Upgrade::Origins-Pattern { "origin=TorProject"; };\n'
 

@@ -34,6 +34,7 @@ QUOTA_GB_MAX: Final = 50
 PYTHON_MIN: Final = (3, 11)
 DISK_LOW_BYTES: Final = 1_000_000_000
 DISK_FULL_BYTES: Final = 100_000_000
+_TIME_SERVICES: Final = ("/usr/sbin/chronyd", "/usr/sbin/ntpd", "/usr/sbin/openntpd")
 CLOCK_S: Final = 3600
 """How far ahead of the local clock a Tor consensus may start. Hours of error make onion services unreachable."""
 
@@ -166,14 +167,20 @@ def clock(home: Home) -> Iterator[Finding]:
                 stops=True,
             )
             return
-    if service.BOOTED.exists() and shutil.which("timedatectl"):
-        command = ["timedatectl", "show", "-p", "NTPSynchronized", "--value"]
-        output = subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
-        if output == "no":
-            yield Finding(
-                "clock.unsynchronised",
-                f"the clock is not synchronised, and recordings carry its time: {install_command('systemd-timesyncd')}",
-            )
+    if service.BOOTED.exists() and shutil.which("timedatectl") and _time_property("NTPSynchronized") == "no":
+        # Time services conflict, so installing one would remove the one that is there.
+        has_service = _time_property("CanNTP") == "yes" or any(map(os.path.exists, _TIME_SERVICES))
+        fix = (
+            "check your time service, or run `timedatectl set-ntp true`"
+            if has_service
+            else install_command("systemd-timesyncd")
+        )
+        yield Finding("clock.unsynchronised", f"the clock is not synchronised, and recordings carry its time: {fix}")
+
+
+def _time_property(name: str) -> str:
+    command = ["timedatectl", "show", "-p", name, "--value"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
 
 
 def _signed_times(home: Home) -> Iterator[tuple[str, float]]:

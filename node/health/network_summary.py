@@ -119,8 +119,8 @@ def _describe_member(row: MemberRow, words: Language) -> str:
     elif row.get("offers_space") is False:
         state += ", " + words.gettext("offers no space")
     if _has_no_vote(row):
-        return f"{words.gettext('admitted without a vote')}, {state}"
-    return f"{words.gettext('voter')}, {state}" if row["role"] == "voter" else state
+        return words.gettext("admitted without a vote") + f", {state}"
+    return words.gettext("voter") + f", {state}" if row["role"] == "voter" else state
 
 
 def _describe_attendance(members: list[MemberPresence], words: Language) -> str:

@@ -122,6 +122,7 @@ def test_data_directory_and_vault_findings(home: Path, tmp_path: Path) -> None:
     assert codes(at_home.folder, home) == {"home.invalid": True}
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
 def test_file_owned_by_another_user_is_reported(home: Path) -> None:
     os.chown(home / "vault", 65534, 65534)
@@ -277,6 +278,15 @@ def test_clock_behind_the_tor_consensus_is_reported(home: Path) -> None:
         assert {
             code: stops for code, stops in codes(check_system.clock, home).items() if code == "clock.behind"
         } == expected
+
+
+@pytest.mark.parametrize("has_chrony", [True, False])
+def test_advice_on_the_clock_replaces_no_time_service(has_chrony, home, tmp_path, on_path, monkeypatch):
+    monkeypatch.setattr(service, "BOOTED", tmp_path)
+    monkeypatch.setattr(check_system, "_TIME_SERVICES", [tmp_path / "bin" / "chronyd"])
+    on_path(timedatectl="no", **{"chronyd": ""} if has_chrony else {})
+    (finding,) = check_system.clock(Home(home))
+    assert ("install systemd-timesyncd" in finding.mend) != has_chrony
 
 
 def test_systemd_clock_and_service_findings(
