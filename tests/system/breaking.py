@@ -84,7 +84,7 @@ class NodeDisk:
         assert self._resized(ROOMY)
 
     def _resized(self, size: int) -> bool:
-        command = ["mount", "-o", f"remount,size={size}", self.folder]  # fails if more than that is in use
+        command = ["mount", "--options-mode", "ignore", "-o", f"remount,size={size}", self.folder]  # fails if fuller
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
     def remove(self) -> None:

@@ -11,7 +11,9 @@ from tests.system.breaking import namespace_error, within_namespaces
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.parametrize("fault", ["mount -o remount,ro disk", "! cat /dev/zero >disk/rest"], ids=["read-only", "full"])
+@pytest.mark.parametrize(
+    "fault", ["mount --options-mode ignore -o remount,ro disk", "! cat /dev/zero >disk/rest"], ids=["read-only", "full"]
+)
 def test_backup_works_from_read_only_or_full_disk(tmp_path, fault):
     if why := namespace_error():
         pytest.skip(f"no disk can be mounted here: {why}")

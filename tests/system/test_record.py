@@ -163,7 +163,7 @@ def test_full_disk_ends_session_and_keeps_sealed_data(others: int, tmp_path: Pat
             {lucid_node} record --input - --chunk-bytes 8000000:8000002 >{tmp_path}/record 2>{tmp_path}/said; echo $? >{tmp_path}/code
         [ {others} != 0 ] || head -c 20000000 /dev/zero >{disk}/more  # what its chunks left
         {lucid_node} record --input {whole} >/dev/null 2>{tmp_path}/refused; echo $? >>{tmp_path}/code
-        mount -o remount,size=300m {disk}
+        mount --options-mode ignore -o remount,size=300m {disk}
         {lucid_node} recover >{tmp_path}/recover || exit 71
         session=$({lucid_node} sessions | sed 's/.*"session": "//; s/".*//')
         {lucid_node} verify $session >{tmp_path}/verify

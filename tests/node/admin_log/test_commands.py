@@ -159,7 +159,7 @@ def test_a_full_disk_still_logs_a_deletion_and_a_read_only_one_still_exports(tmp
         node init --insecure-plaintext-keys; node record --input input
         cat /dev/zero >disk/rest || true
         node delete --yes {"last " * 70}  # the entries need new blocks
-        mount -o remount,ro disk
+        mount --options-mode ignore -o remount,ro disk
         node export last --out proof.tar
         node log export >log.jsonl
     """

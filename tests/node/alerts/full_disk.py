@@ -24,7 +24,8 @@ from tests.node.alerts.receivers import receiver
 
 
 def mount(*words: str | Path) -> None:
-    subprocess.run(["mount", *words], check=True)
+    # A remount would otherwise repeat the outer user's ID, which does not exist in a user namespace.
+    subprocess.run(["mount", "--options-mode", "ignore", *words], check=True)
 
 
 def alert_from_failing_disk(disk: Path, fault: str) -> None:
