@@ -17,8 +17,9 @@ from node.net.leaks import forbid_leaks
 from tests.alarm import cancel_first
 from tests.derived_keys import remember_derived_keys
 from tests.examples import EXAMPLES
+from tests.needs import parts_of
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
-from tests.selection import DEFAULT, MARKERS, TIERS, is_extended, is_traced
+from tests.selection import ALL, DEFAULT, MARKERS, TIERS, is_extended, is_traced
 
 pytest_plugins = ["tests.browser_evidence", "tests.library_caches", "tests.processes"]
 # The support modules in the subdirectories assert too, and their failures should show the values.
@@ -36,8 +37,6 @@ if not FUZZING:
 forbid_leaks()
 os.environ["DBUS_SESSION_BUS_ADDRESS"] = "disabled:"  # alerts would appear on the developer's desktop
 _GUARDED = Path(__file__).with_name("guarded")
-if shutil.which("tor") not in {None, str(_GUARDED / "tor")}:  # the wrapper keeps tor off the public network
-    os.environ["PATH"] = f"{_GUARDED}{os.pathsep}{os.environ['PATH']}"
 
 settings.register_profile(
     "lucid",
@@ -54,6 +53,22 @@ settings.load_profile("lucid")
 def pytest_configure(config: pytest.Config) -> None:
     for marker in MARKERS:
         config.addinivalue_line("markers", marker)
+    if not config.option.markexpr:
+        is_selection = config.args_source is pytest.Config.ArgsSource.ARGS or config.option.keyword
+        config.option.markexpr = (ALL if is_selection else DEFAULT).marks
+
+
+def guard_tor() -> None:
+    """Put the wrapper that keeps tor off the public network first on the PATH, if there is a tor."""
+    if shutil.which("tor") not in {None, str(_GUARDED / "tor")}:
+        os.environ["PATH"] = f"{_GUARDED}{os.pathsep}{os.environ['PATH']}"
+
+
+guard_tor()
+
+
+def pytest_collection_finish() -> None:
+    guard_tor()  # tests/installing.py may just have installed it
 
 
 @pytest.hookimpl(wrapper=True)
@@ -70,7 +85,8 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if is_extended(item.nodeid, is_system=item.get_closest_marker("system") is not None):
+    is_system = item.get_closest_marker("system") is not None
+    if is_extended(item.nodeid, is_system=is_system, has_needs=lambda: parts_of(item)):
         item.add_marker("extended")
     if is_traced(item.nodeid):
         item.add_marker("traced")

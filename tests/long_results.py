@@ -1,4 +1,4 @@
-"""A pytest plugin that records the result of each long test, so that an interrupted run can be resumed.
+"""A pytest plugin that records the result of each test, so that `test long` and `test all` can be resumed.
 
 A result is written as soon as its test has ended. A test that has started and has no result counts as interrupted.
 The process that runs a test appends its result, so the workers of a run (tests/workers.py) share the file.
@@ -9,13 +9,9 @@ import json
 import subprocess
 from collections import Counter, defaultdict
 from contextlib import suppress
-from pathlib import Path
 
 import pytest
 
-RESULTS = Path(".run", "long-tests.jsonl")
-FAILURES = Path(".run", "long-failures.log")
-"""The full report of each failure, because pytest prints it only at the end of a run, hours later."""
 PASSED = "passed"
 NOT_RUN = "not run"
 NO_COMMIT = "a source without git"
@@ -38,58 +34,67 @@ def source_version(root):
     return f"{commit} with changes {hashlib.sha256(changes).hexdigest()[:6]}" if changes else commit
 
 
-class LongResults:
-    """The latest outcome of each test, and the version of the source on which it ran."""
+class ResultLog:
+    """The latest outcome of each test of a tier, and the version of the source on which it ran."""
 
-    def __init__(self, config):
-        self._options = config.option
-        self._path = config.rootpath / RESULTS
-        self._version = source_version(config.rootpath)
-        self._selected = []
-        self._running = None
-        self._outcome = PASSED
-        self._path.parent.mkdir(mode=0o700, exist_ok=True)
-        self._path.touch()
+    def __init__(self, root, tier, *, any_commit=False):
+        self.version, self.any_commit = source_version(root), any_commit
+        self.path = root / ".run" / f"{tier}-tests.jsonl"
+        self.failures = root / ".run" / f"{tier}-failures.log"
+        """The full report of each failure, because pytest prints it only at the end of a run, hours later."""
+        self.path.parent.mkdir(mode=0o700, exist_ok=True)
+        self.path.touch()
 
-    def _latest(self):
+    def latest(self):
         latest = {}
-        for line in self._path.read_text(errors="replace").splitlines():
+        for line in self.path.read_text(errors="replace").splitlines():
             with suppress(ValueError):  # a line that a crash has cut short
                 test, outcome, version = json.loads(line)
                 latest[test] = outcome, version
         return latest
 
-    def _record(self, test, outcome):
-        with self._path.open("a") as file:
-            file.write("\n" + json.dumps([test, outcome, self._version]))
+    def record(self, test, outcome):
+        with self.path.open("a") as file:
+            file.write("\n" + json.dumps([test, outcome, self.version]))
+
+    def outcomes(self):
+        """Return the outcomes that count for this source."""
+        latest = self.latest().items()
+        return {test: outcome for test, (outcome, version) in latest if version == self.version or self.any_commit}
+
+    def passed(self):
+        """Return the tests that need not run again. Without git, a change to the source would go unnoticed."""
+        resumes = self.version != NO_COMMIT or self.any_commit
+        return {test for test, outcome in self.outcomes().items() if resumes and outcome == PASSED}
+
+
+class ResumedRun:
+    """The hooks that record each result, and omit the tests that have passed."""
+
+    def __init__(self, config):
+        self._options = config.option
+        self._log = ResultLog(config.rootpath, config.option.resume, any_commit=config.option.any_commit)
+        self._selected = []
+        self._running = None
+        self._outcome = PASSED
 
     def _log_failure(self, report):
         output = (f"-- {title}\n{text}" for title, text in report.sections)
-        lines = f"== {report.nodeid} on {self._version}", report.longreprtext, *output
-        with self._path.with_name(FAILURES.name).open("a", errors="backslashreplace") as file:
+        lines = f"== {report.nodeid} on {self._log.version}", report.longreprtext, *output
+        with self._log.failures.open("a", errors="backslashreplace") as file:
             file.write("\n".join(lines) + "\n")
-
-    def _outcomes(self):
-        """Return the outcome of each selected test, as far as it counts for this source."""
-        counted = {
-            test: outcome
-            for test, (outcome, version) in self._latest().items()
-            if version == self._version or self._options.any_commit
-        }
-        return {test: counted.get(test, NOT_RUN) for test in self._selected}
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, config, items):
         self._selected = [item.nodeid for item in items]
-        resumes = not self._options.again and (self._version != NO_COMMIT or self._options.any_commit)
-        passed = {test for test, outcome in self._outcomes().items() if resumes and outcome == PASSED}
-        omitted = [item for item in items if self._options.summary or item.nodeid in passed]
-        config.hook.pytest_deselected(items=omitted)
-        items[:] = [item for item in items if item not in omitted]
+        passed = set() if self._options.again else self._log.passed()
+        omitted = {*self._selected} if self._options.summary else passed
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid in omitted])
+        items[:] = [item for item in items if item.nodeid not in omitted]
 
     def pytest_runtest_logstart(self, nodeid):
         self._running, self._outcome = nodeid, PASSED
-        self._record(nodeid, "interrupted")
+        self._log.record(nodeid, "interrupted")
 
     def pytest_runtest_logreport(self, report):
         if report.nodeid != self._running:  # a worker's report, which the worker has recorded
@@ -99,7 +104,15 @@ class LongResults:
         if report.failed:
             self._log_failure(report)
         if report.when == "teardown":
-            self._record(report.nodeid, self._outcome)
+            self._log.record(report.nodeid, self._outcome)
+
+
+class LongResults(ResumedRun):
+    """A resumed run that reports and judges all runs on this source together."""
+
+    def _outcomes(self):
+        counted = self._log.outcomes()
+        return {test: counted.get(test, NOT_RUN) for test in self._selected}
 
     def pytest_sessionfinish(self, session, exitstatus):
         """Succeed only if every selected test has passed. One that was skipped has checked nothing."""
@@ -109,11 +122,11 @@ class LongResults:
             session.exitstatus = pytest.ExitCode.OK if is_complete else pytest.ExitCode.TESTS_FAILED
 
     def pytest_terminal_summary(self, terminalreporter):
-        latest, by_file = self._latest(), defaultdict(Counter)
+        latest, by_file = self._log.latest(), defaultdict(Counter)
         for test in self._selected:
             by_file[test.partition("::")[0]][" on ".join(latest.get(test, [NOT_RUN]))] += 1
         by_file["In all"] = sum(by_file.values(), Counter())
-        terminalreporter.section(f"long tests; this is {self._version}")
+        terminalreporter.section(f"long tests; this is {self._log.version}")
         for name, results in by_file.items():
             terminalreporter.line(f"{name}: {', '.join(f'{count} {result}' for result, count in results.items())}")
 
@@ -124,17 +137,18 @@ class LongResults:
             if outcome not in {PASSED, NOT_RUN}:
                 print(f"!! {outcome}: {test}")
         counts = Counter(outcomes.values())
-        source = "any commit" if self._options.any_commit else self._version
+        source = "any commit" if self._options.any_commit else self._log.version
         passed = f"{counts.pop(PASSED, 0)} of {len(outcomes)} long tests have passed on {source}"
         print(passed, *(f"{count} {outcome}" for outcome, count in sorted(counts.items())), sep=", ")
 
 
 def pytest_addoption(parser):
     group = parser.getgroup("long tests")
+    group.addoption("--resume", default="long", metavar="TIER", help="the tier whose results are recorded")
     group.addoption("--again", action="store_true", help="also run the tests that have passed on this source")
     group.addoption("--any-commit", action="store_true", help="also omit the tests that passed on another commit")
     group.addoption("--summary", action="store_true", help="run nothing, and show what passed on which commit")
 
 
 def pytest_configure(config):
-    config.pluginmanager.register(LongResults(config))
+    config.pluginmanager.register((LongResults if config.option.resume == "long" else ResumedRun)(config))

@@ -34,10 +34,10 @@ _shared_servers: Final = ExitStack()
 
 @cache
 def program(name: str) -> str:
-    """Return the path of mongod or mongos, or skip the test if it is not available."""
+    """Return the path of mongod or mongos, and skip the test if this CPU cannot run it."""
     path = shutil.which(name, path=os.pathsep.join([str(BROUGHT), os.environ.get("PATH", "")]))
     if path is None:
-        pytest.skip(
+        pytest.fail(
             f"{name} is not installed: install micromamba and run `./lucid setup test`, or set {NAMED} to a cluster"
         )
     if (done := subprocess.run([path, "--version"], capture_output=True, check=False)).returncode:

@@ -1,11 +1,11 @@
 """The test tiers, and the tables that decide which process of a run takes which test."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from tests.costs import costly_files
+from tests.costs import ROOT, costly_files
 from tests.features import FEATURE_FILES, is_feature_test
 
 
@@ -23,10 +23,12 @@ class Tier:
 
 _OTHER_TIER: Final = re.compile(r"^pytestmark = .*mark\.(component|system)", re.MULTILINE)
 _SYSTEM_TIER: Final = re.compile(r"^pytestmark = .*mark\.system", re.MULTILINE)
+_LONG_TIER: Final = re.compile(r"^pytestmark = .*mark\.long", re.MULTILINE)
+_TEST_FUNCTION: Final = re.compile(r"^(?:async )?def (test_\w+)", re.MULTILINE)
 
 ALL: Final = Tier("every test outside the long tier", "not long", has_coverage=True)
 DEFAULT: Final = Tier(
-    "the cheap tests, and a system test of each feature",
+    "the quick tests, which need only Python packages",
     "not extended and not long",
     lambda file, text: file in FEATURE_FILES or not (file in costly_files() or _SYSTEM_TIER.search(text)),
 )
@@ -55,10 +57,14 @@ TIERS: Final = {
 MARKERS: Final = (
     "long: a long demonstration or exhaustive matrix, run only by `./lucid test long`",
     "wall_clock: needs consensus votes to arrive within short real-time slots (see tests/scheduling.py)",
-    "extended: left out of `./lucid test`; set automatically, and by hand on tests that need more than it installs",
+    "extended: left out of `./lucid test`; set automatically, and by hand on tests that need root",
+    "needs(*signs): needs programs of which its code shows no sign (see tests/needs.txt)",
     "traced: runs under coverage; set automatically (see tests/selection.py)",
     "scaled: does less work when LUCID_EXAMPLES is lower; set automatically",
 )
+
+LINTED: Final = ("tests/test_shape.py", "tests/test_complexity.py")
+"""`./lucid lint` runs these files, so the run of a whole tier does not."""
 
 TIMES: Final = "times"
 """The file in a run's directory that lists each finished test: seconds, CPU seconds, ID."""
@@ -67,6 +73,7 @@ MEASURING: Final = (
     "tests/node/sessions/test_holder_audits.py",
     "tests/system/test_crash.py",
     "tests/system/test_day.py",
+    "tests/system/test_demonstration.py",
     "tests/system/test_devnet.py",
     "tests/system/test_devnet_trial.py",
     "tests/system/test_stalled_work.py",
@@ -193,6 +200,19 @@ def is_traced(test_id: str) -> bool:
     return test_id.startswith(COVERED) and not test_id.startswith(UNTRACED)
 
 
-def is_extended(test_id: str, *, is_system: bool) -> bool:
+def is_extended(test_id: str, *, is_system: bool, has_needs: Callable[[], object] = lambda: False) -> bool:
     """Return whether the default run leaves out the test with this pytest node ID."""
-    return not is_feature_test(test_id) and (is_system or test_id.partition("::")[0] in costly_files())
+    if is_feature_test(test_id):
+        return False
+    return is_system or test_id.partition("::")[0] in costly_files() or bool(has_needs())
+
+
+def count_left_out(test_ids: Iterable[str]) -> int:
+    """Count the test functions outside the long tier of which no case is among these. Collecting them would be slow."""
+    functions = set[str]()
+    for path in ROOT.joinpath("tests").rglob("test_*.py"):
+        file, text = str(path.relative_to(ROOT)), path.read_text()
+        if file not in LINTED and not _LONG_TIER.search(text):
+            definitions = (block for block in text.split("\n\n\n") if "@pytest.mark.long" not in block)
+            functions |= {f"{file}::{match[1]}" for block in definitions if (match := _TEST_FUNCTION.search(block))}
+    return len(functions - {test_id.partition("[")[0] for test_id in test_ids})

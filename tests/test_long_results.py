@@ -1,4 +1,4 @@
-"""The long tier resumes where it stopped, and says what passed on which commit."""
+"""Runs that depend on the state of the source: resuming the long tier or all tests, and repeating changed ones."""
 
 import os
 import subprocess
@@ -6,7 +6,9 @@ import sys
 
 import pytest
 
+from tests import __main__ as runner
 from tests.long_results import source_version
+from tests.repeating import changed_system_tests
 
 pytestmark = pytest.mark.component
 
@@ -91,3 +93,55 @@ def test_workers_record_their_results_and_the_last_line_counts_all_runs(tmp_path
         ],
     )
     assert run() == (0, "bcd", [f"6 of 6 long tests have passed on {version}"])
+
+
+def test_all_resumes_until_it_has_passed_and_then_starts_afresh(tmp_path, monkeypatch):
+    ran = tmp_path / ".run" / "ran"
+
+    def run_quick_tests(_directory):
+        ran.write_text("q")
+        return runner.Outcome(passed=1)
+
+    def run(*options, **fates):
+        ran.write_text("")
+        variables = fates | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONDONTWRITEBYTECODE": "1"}
+        monkeypatch.setattr(
+            runner,
+            "plan",
+            lambda _, folder, *words: (runner.Job(folder / "xml", "", words, environment=variables), None),
+        )
+        return runner.main(["all", *options]), ran.read_text()
+
+    monkeypatch.setattr(runner, "ROOT", tmp_path)
+    monkeypatch.setattr(runner, "run_as_ordinary_user", run_quick_tests)
+    for table in ("PARTIAL_RUN", "LAST_RUN", "LAST_COMPLETE_RUN"):
+        monkeypatch.setattr(runner, table, ran.with_name(table))
+    ran.parent.mkdir()
+    (tmp_path / ".gitignore").write_text(".run\n")
+    (tmp_path / "test_slow.py").write_text(TESTS)
+    commit(tmp_path)
+    assert run(b="crash") == (1, "qab")
+    assert run("--again", b="teardown") == (1, "qabc")
+    assert run() == (0, "b")
+    assert run(c="teardown") == (1, "qabc")
+    (tmp_path / "fix.py").touch()
+    assert run() == (0, "qabc")
+
+
+def test_new_and_changed_system_tests_are_repeated(tmp_path):
+    system = "pytestmark = pytest.mark." + "system\n"
+    (folder := tmp_path / "suite").mkdir()
+    for name in ("same", "changed", "deleted"):
+        (folder / f"test_{name}.py").write_text(system + name)
+    commit(tmp_path)
+    (folder / "test_deleted.py").unlink()
+    for name, text in {"changed": system, "new": system, "unit": ""}.items():
+        (folder / f"test_{name}.py").write_text(text)
+    assert changed_system_tests(tmp_path, "HEAD") == ["suite/test_changed.py", "suite/test_new.py"]
+
+
+def test_repetition_stops_at_the_first_failure(monkeypatch, capsys):
+    outcomes = iter([runner.Outcome(2), runner.Outcome(1, 1), runner.Outcome(2)])
+    monkeypatch.setattr(runner, "run_selection", lambda *_: next(outcomes))
+    assert runner.main(["repeat", "--load", "1", "-k", "any"]) == 1
+    assert capsys.readouterr().out.endswith("3 passed, 1 failed, 0 skipped\n")

@@ -119,14 +119,14 @@ def test_another_process_gets_another_display():
     assert int(subprocess.check_output([sys.executable, "-c", code], cwd=ROOT)) != ours
 
 
-def run_suite(folder: Path, workers: int, **files: str) -> "subprocess.CompletedProcess[str]":
+def run_suite(folder: Path, workers: int, *arguments: str, **files: str) -> "subprocess.CompletedProcess[str]":
     for name, text in files.items():
         (folder / f"{name}.py").write_text(text)
     plugins = ["-p", "tests.processes", "-p", "tests.scheduling", "-p", "tests.workers"]
     plugins += [f"--gate={folder}", f"--workers={workers}"]
     options = ["-q", "-rs", f"--rootdir={folder}", f"--junit-xml={folder / 'report.xml'}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    command = [sys.executable, "-m", "pytest", *plugins, *options, str(folder)]
+    command = [sys.executable, "-m", "pytest", *plugins, *options, *arguments, str(folder)]
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
@@ -159,6 +159,12 @@ def test_workers_share_one_collection_and_report_each_test_once_with_its_own_out
     assert done.stdout.count("because it may") == 3
     assert [(tmp_path / f"{name}.imports").read_text() for name in names] == ["once"] * 3
     assert sorted(path.stem for path in tmp_path.glob("*.exited")) == names
+
+
+@pytest.mark.parametrize(("option", "has_workers"), [("-kany", True), ("-x", False), ("-s", False)])
+def test_selection_keeps_the_workers_unless_it_needs_one_process(option, has_workers, tmp_path):
+    suite = f"def test_any(request): assert bool(request.config.option.workers) == {has_workers}\n"
+    assert run_suite(tmp_path, 2, option, test_suite=suite).returncode == 0
 
 
 def test_tests_that_a_dead_worker_did_not_finish_fail(tmp_path):

@@ -595,7 +595,7 @@ def test_shell_scripts_are_executable_and_pass_shellcheck() -> None:
     assert scripts[0].read_text().startswith("#!/bin/sh\n")
     shellcheck = shutil.which("shellcheck")
     if shellcheck is None:
-        pytest.skip("shellcheck is not installed")
+        pytest.fail("shellcheck is not installed")
     checked = subprocess.run([shellcheck, *scripts], check=False, capture_output=True, text=True)
     assert checked.returncode == 0, checked.stdout
 

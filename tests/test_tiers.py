@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.__main__ import Outcome, counts, plan, plan_long, total
+from tests.__main__ import Outcome, counts, plan, total
 from tests.costs import ROOT, Cost, beyond_share, by_file, costly_files, read_costs, stored_costs, write_costs
-from tests.features import FEATURE_TESTS, is_feature_test
-from tests.selection import ALL, DEFAULT, EXTENDED, LONG, MEASURING, TIERS, is_extended
+from tests.features import FEATURE_TESTS, FEATURES, is_feature_test
+from tests.selection import ALL, DEFAULT, EXTENDED, LINTED, LONG, MEASURING, TIERS, count_left_out, is_extended
+from tools.tasks import LINT_CHECKS
 
 UNMEASURED_FILES_MAX = 60
 """How many test files may be added, moved or deleted before the costs have to be measured again."""
@@ -39,15 +40,25 @@ def test_system_marker_appears_only_as_a_marker() -> None:
 
 
 @pytest.mark.parametrize("entry", FEATURE_TESTS)
-def test_each_feature_names_an_existing_system_test(entry: str) -> None:
+def test_each_feature_names_an_existing_test(entry: str) -> None:
     file, _, test = entry.partition("::")
     text = (ROOT / file).read_text()
-    assert "mark." + "system" in text
     assert not re.search(r"^pytestmark = .*mark\.long", text, re.MULTILINE)
     if test:
         assert re.search(rf"(?<!mark\.long\n)^(async )?def {test.partition('[')[0]}\(", text, re.MULTILINE)
     assert is_feature_test(entry if test else f"{file}::test_any[1]")
     assert is_feature_test(f"{entry}_and_more") is False
+
+
+def test_quick_tests_cover_each_part_in_the_readme() -> None:
+    table = (ROOT / "README.md").read_text().partition("| Part |")[2].partition("\n\n")[0]
+    parts = {part.strip() for part in re.findall(r"^\| (\w[\w ]*)", table, re.MULTILINE)}
+    assert len(parts) >= 8
+    assert parts <= FEATURES.keys()
+
+
+def test_lint_runs_the_files_that_the_tiers_leave_to_it() -> None:
+    assert f"pytest -q -rs {' '.join(LINTED)}" in LINT_CHECKS
 
 
 def test_ci_runs_every_test_outside_the_long_tier() -> None:
@@ -67,12 +78,10 @@ def test_coverage_is_measured_by_the_extended_and_the_whole_run(tmp_path: Path) 
     assert [plan(tier, tmp_path)[1] is not None for tier in (DEFAULT, EXTENDED, ALL)] == [False, True, True]
 
 
-@pytest.mark.parametrize(
-    ("arguments", "has_workers"),
-    [([], True), (["--again", "--seed-factor", "2"], True), (["--any-commit"], True), (["-k", "year"], False)],
-)
-def test_long_tier_has_workers_unless_pytest_gets_arguments(arguments, has_workers, tmp_path: Path) -> None:
-    assert ("tests.workers" in plan_long(arguments, tmp_path).arguments) == has_workers
+def test_left_out_functions_are_counted_once_and_without_long_ones() -> None:
+    here = "tests/test_tiers.py::test_each_feature_names_an_existing_test"
+    ran = [f"{here}[a]", f"{here}[b]", "tests/test_dependencies.py::test_lowest_versions_work"]
+    assert count_left_out([]) - count_left_out(ran) == 1
 
 
 def test_files_that_run_alone_have_long_tests() -> None:
@@ -126,6 +135,7 @@ def test_passes_slowly(seed): pass
 
 
 @pytest.mark.component
+@pytest.mark.extended
 def test_runner_counts_results_and_prints_totals(tmp_path: Path) -> None:
     suite = tmp_path / "test_suite.py"
     suite.write_text(SUITE)

@@ -32,6 +32,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--workers", type=int, default=0, metavar="N", help="run the test files in N forked processes")
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Do without workers if the run needs the terminal, stops at a failure, or has the workers of pytest-xdist."""
+    options = config.option
+    wants_terminal = options.usepdb or options.trace or options.capture == "no" or options.setupshow
+    if wants_terminal or options.maxfail or config.getoption("numprocesses", None):
+        options.workers = 0
+
+
 def pytest_runtestloop(session: pytest.Session) -> bool | None:
     """Run the tests in workers. None leaves them to pytest's own loop, which also reports errors of the collection."""
     options = session.config.option

@@ -27,9 +27,8 @@ LINT_CHECKS: Final = (
     "ruff format -q --check",
     "mypy",
     "lint-imports",
-    "python -m tools.complexity",
     "python -m tests.viewer.lint",
-    "pytest -q -rs tests/test_shape.py",
+    "pytest -q -rs tests/test_shape.py tests/test_complexity.py",
 )
 BENCH_NEEDS: Final = {
     **dict.fromkeys(("startup", "consensus", "evm", "proofs", "payroll", "netsim", "office"), ("dev",)),
@@ -37,7 +36,8 @@ BENCH_NEEDS: Final = {
     **dict.fromkeys(("economy", "engines", "example", "lookup"), ("dev",)),
     **dict.fromkeys(("blocks", "idle", "transfer"), ("dev", "run")),
     **dict.fromkeys(("agree", "chain", "club", "decade", "disk", "join", "payday", "striping", "tor"), ("dev", "run")),
-    **dict.fromkeys(("gossip", "dht"), ("dev", "run", "js=tests/interop")),
+    "gossip": ("dev", "run", "js=tests/interop", "libp2p"),
+    "dht": ("dev", "run", "js=tests/interop"),
     "cluster": ("dev", "apt=iproute2"),
     "member": ("dev", "run", "apt=strace"),
     "tron": ("dev", "run", "js=tests/rpc"),
@@ -149,7 +149,7 @@ def fuzz(arguments: list[str]) -> None:
     """Run the property tests on new random examples."""
     examples = arguments.pop(0) if arguments and arguments[0].isdecimal() else "1000"
     os.environ.update(LUCID_EXAMPLES=examples, LUCID_FUZZ="1")
-    setup("lint")
+    setup("dev")
     os.chdir(ROOT)
     run_module("pytest", "-q", "-m", "hypothesis and not system", "-n", "auto", "--dist", "worksteal", *arguments)
 
@@ -194,20 +194,30 @@ def lock(arguments: list[str]) -> None:
     resolve = [tools / "bin" / "uv", "pip", "compile", "-q", "--no-config", "--universal", "--python-version", "3.11"]
     resolve += ["--generate-hashes", "--no-emit-index-url", "--no-emit-find-links"]
     call(*resolve, "--extra", "build", "-o", "requirements.lock", *arguments, "pyproject.toml")
-    development = ["--extra", "build", "--extra", "cluster", "--extra", "dev", "-c", "requirements.lock"]
+    development = ["--extra", "dev", "-c", "requirements.lock"]
     call(*resolve, *development, "-o", "requirements-dev.lock", *arguments, "pyproject.toml")
     (tools / "override").write_text("coincurve>=21\n")  # EELS requires an older one without a wheel for Python 3.13
-    oracle = ["--override", ".run/lock/override", "--group", "pyproject.toml:oracle"]
+    oracle = ["--override", ".run/lock/override", "tests/oracle/requirements.in"]
     call(*resolve, *oracle, "-o", "tests/oracle/requirements.lock", *arguments)
     call(*resolve, "-o", "tests/bench/selkies.lock", *arguments, "tests/bench/selkies.in")
+    call(
+        *resolve,
+        "-c",
+        "requirements-dev.lock",
+        "-o",
+        "tests/interop/libp2p.lock",
+        *arguments,
+        "tests/interop/libp2p.in",
+    )
+    call(*resolve, "-o", "tools/uv.lock", *arguments, "tools/uv.in")
     shutil.rmtree(tools)
-    report("wrote requirements.lock, requirements-dev.lock and the lock files in tests; next, run ./lucid audit")
+    report("wrote requirements.lock, requirements-dev.lock and the other lock files; next, run ./lucid audit")
 
 
 TASKS: Final[dict[str, Task]] = {
-    "devnet": module_task("node devnet", "run"),
+    "devnet": module_task("node devnet", "apt=tor"),
     "payday": payday,
-    "drill": module_task("node.testbed.drill", "run", "apt=systemd", "apt=iproute2"),
+    "drill": module_task("node.testbed.drill", "run", "bytecode", "apt=systemd", "apt=iproute2"),
     "netsim": module_task("netsim", "python"),
     "image": image,
     "lint": lint,
@@ -217,7 +227,7 @@ TASKS: Final[dict[str, Task]] = {
     "lock": lock,
     "package": module_task("node release build", "python"),
     "release": module_task("node release", "python"),
-    "pictures": module_task("tools.pictures", "default", in_root=True),
+    "pictures": module_task("tools.pictures", "desktop", in_root=True),
     "bench": bench,
     "audit": audit,
     "fuzz": fuzz,

@@ -13,7 +13,7 @@ from tests.bench.measure import table
 from tests.costs import LAST_RUN, ROOT, by_file, costliest_first, read_costs, store_last_run
 from tests.fork_server import adopt_orphans
 
-BUDGET_MINUTES: Final = {"./lucid test": 10, ".ci/run": 70}
+BUDGET_MINUTES: Final = {"./lucid test": 5, ".ci/run": 70}
 """The time that each command may take on two idle cores of a 2 GHz Xeon."""
 
 

@@ -27,7 +27,7 @@ raise SystemExit(7)
 
 @pytest.mark.parametrize(
     ("default_s", "ci_s", "code", "problem"),
-    [(600, 4_200, 0, ""), (601, 0, 0, "budget of 10$"), (0, 4_201, 0, "budget of 70$"), (0, 0, 1, "failed")],
+    [(300, 4_200, 0, ""), (301, 0, 0, "budget of 5$"), (0, 4_201, 0, "budget of 70$"), (0, 0, 1, "failed")],
 )
 def test_each_exceeded_budget_is_reported(default_s, ci_s, code, problem, monkeypatch, tmp_path):
     monkeypatch.setattr(suite, "time", SimpleNamespace(monotonic=iter([0, default_s, 0, ci_s]).__next__))

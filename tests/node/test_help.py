@@ -3,7 +3,6 @@
 import gzip
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -129,7 +128,6 @@ def test_the_man_pages_are_well_formed_and_name_every_option() -> None:
 
 
 @pytest.mark.component
-@pytest.mark.skipif(shutil.which("groff") is None, reason="groff is not installed: only the structure is checked")
 def test_groff_renders_the_man_pages_without_warnings() -> None:
     for name, text in man_pages.render(PROGRAM).items():
         command = ["groff", "-man", "-Tutf8", "-ww", "-P-cbou"]
@@ -152,7 +150,7 @@ def test_man_pages_are_installed_and_removed_with_the_completions(
 
 
 @pytest.mark.component
-@pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="dpkg-deb is not installed")
+@pytest.mark.extended
 def test_the_debian_package_contains_the_man_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(debian, "make_environment", lambda *_: None)
     pages = man_pages.render(PROGRAM)

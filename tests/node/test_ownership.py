@@ -12,6 +12,7 @@ import pytest
 
 pytestmark = [
     pytest.mark.component,
+    pytest.mark.extended,
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can work in another's home"),
 ]
 ANN = 65534

@@ -45,7 +45,7 @@ def test_commands_end_and_reach_the_other_disk(tmp_path):
     (tmp_path / "input").write_bytes(bytes(range(256)) * 100)
     env = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "PYTHON": sys.executable, "HOME": str(tmp_path)}
     if not shutil.which("mount.exfat-fuse", path=env["PATH"]):
-        pytest.skip("exfat-fuse is not installed")
+        pytest.fail("exfat-fuse is not installed")
     # The end of a PID namespace kills all its processes. The daemon's death frees those that wait for it.
     namespace = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
     with (tmp_path / "said").open("a") as said:

@@ -17,8 +17,9 @@ pytestmark = pytest.mark.system
 
 @pytest.mark.parametrize("name", USES)
 def test_no_external_connections_and_planted_query_is_detected(name: str, tmp_path: Path) -> None:
-    if shutil.which("strace") is None or subprocess.run([*UNSHARE, "sh", "-c", DEAD_END], check=False).returncode:
-        pytest.skip("this needs strace, and a network namespace with veth interfaces")
+    assert shutil.which("strace"), "strace is not installed: run `./lucid setup test`"
+    if subprocess.run([*UNSHARE, "sh", "-c", DEAD_END], check=False).returncode:
+        pytest.skip("this needs a network namespace with veth interfaces")
     if name == "mongodb":
         mongod.program("mongod")
     expected = ["127.0.0.1 port 53"] if name == "name server" else []

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -44,10 +45,12 @@ def test_all_outputs_can_be_written_to_exfat(tmp_path: Path) -> None:
         "PYTHON": sys.executable,
         "LUCID_HOME": str(tmp_path / "home"),
     }
+    for program in ("mkfs.exfat", "mount.exfat-fuse"):
+        assert shutil.which(program, path=env["PATH"]), f"{program} is not installed: run `./lucid setup test`"
     words = ["unshare", "--mount", "sh", "-c", MOUNTED + USED]
     done = subprocess.run(words, capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
     if done.returncode == 77 or "unshare" in done.stderr:
-        pytest.skip(f"no exFAT can be mounted here, which takes root and exfat-fuse: {done.stderr.strip()}")
+        pytest.skip(f"no exFAT can be mounted here, which takes root: {done.stderr.strip()}")
     assert done.returncode == 0, done.stderr + (tmp_path / "said").read_text()
     assert (tmp_path / "listed").read_text().split() == ["home", "keys", "network", "offer", "played", "proof.tar"]
     assert "already exists" in json.loads((tmp_path / "taken").read_text())["error"]

@@ -29,7 +29,7 @@ STEP = 5
 
 def promtool(*words: str | Path, typed: str = "") -> str:
     if not PROMTOOL.exists():
-        pytest.skip(f"{PROMTOOL} is not there: run `./lucid setup test`")
+        pytest.fail(f"{PROMTOOL} is not there: run `./lucid setup test`")
     done = subprocess.run([PROMTOOL, *words], input=typed, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

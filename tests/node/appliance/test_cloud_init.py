@@ -73,7 +73,7 @@ def test_user_input_reaches_the_seed_normalised(required_options: dict[str, str]
 def _valid(file: Path, user: dict[str, Any]) -> None:
     """Validate against cloud-init's own schema, and check for unknown keys, which the schema ignores."""
     if not CLOUD_INIT.exists():
-        pytest.skip("cloud-init is not installed")
+        pytest.fail("cloud-init is not installed")
     said = subprocess.run(["cloud-init", "schema", "--config-file", file], capture_output=True, text=True, check=False)
     assert said.returncode == 0, said.stderr
     assert said.stdout in {f"Valid cloud-config: {file}\n", f"Valid schema {file}\n"}  # Debian 12 and Debian 13

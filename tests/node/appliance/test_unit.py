@@ -34,7 +34,7 @@ EXPOSURE = {Reach.NONE: 8, Reach.LOOPBACK: 16, Reach.INTERNET: 17}
 @pytest.fixture(scope="module", autouse=True)
 def _systemd() -> None:
     if shutil.which("systemd-analyze") is None:
-        pytest.skip("systemd is not installed")
+        pytest.fail("systemd is not installed")
 
 
 @pytest.fixture

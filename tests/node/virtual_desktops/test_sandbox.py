@@ -79,10 +79,9 @@ def test_directory_of_the_owner_is_hidden_before_it_has_a_private_file(tmp_path,
 async def test_owners_display_is_out_of_reach_or_the_owner_is_warned(barrier, tmp_path, monkeypatch):
     if barrier is SocketBarrier.LANDLOCK and available_barrier() is not barrier:
         pytest.skip("this kernel has no Landlock scopes")
-    if barrier is SocketBarrier.OWN_NETWORK and not (
-        shutil.which("slirp4netns") and os.access("/dev/net/tun", os.W_OK)
-    ):
-        pytest.skip("slirp4netns or /dev/net/tun is missing")
+    assert shutil.which("slirp4netns"), "slirp4netns is not installed: run `./lucid setup test`"
+    if barrier is SocketBarrier.OWN_NETWORK and not os.access("/dev/net/tun", os.W_OK):
+        pytest.skip("/dev/net/tun is missing")
     monkeypatch.setattr(bubblewrap, "available_barrier", lambda: barrier)
     (server,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with server, virtual_display(64, 64, options=["-ac"]) as owners, sandbox(tmp_path) as run:

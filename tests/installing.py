@@ -1,0 +1,31 @@
+"""A pytest plugin that installs what the selected tests need, once they have been collected."""
+
+import subprocess
+
+import pytest
+
+from tests.costs import ROOT
+from tests.needs import parts_of
+
+NOT_INSTALLED = 30
+"""The exit code after a declined or failed installation. pytest itself uses those up to 6."""
+
+
+def parts_to_install(items):
+    """Return what a selection needs. A system test can make Lucid start tor or a desktop without naming it."""
+    extended = [item for item in items if item.get_closest_marker("extended")]
+    has_system_test = any(item.get_closest_marker("system") for item in extended)
+    return sorted(set().union(*map(parts_of, extended), ["run"] * has_system_test))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session):
+    if session.config.option.collectonly or not (parts := parts_to_install(session.items)):
+        return
+    capture = session.config.pluginmanager.getplugin("capturemanager")
+    capture.suspend_global_capture(in_=True)  # the script may ask a question
+    code = subprocess.run([ROOT / "lucid", "setup", "ask", *parts], check=False).returncode
+    capture.resume_global_capture()
+    capture.suspend_global_capture()
+    if code:
+        pytest.exit("what these tests need is not installed", NOT_INSTALLED)
