@@ -9,7 +9,6 @@ import random
 import re
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
@@ -35,6 +34,7 @@ from tests.node.tor.exits import exit_network
 from tests.pipeline.authorities import serving
 from tests.system import installed_checks as checks
 from tests.system.booted import USER
+from tests.system.debian import NEEDS_ROOT, Debian, run
 from tests.system.homes import Homes, poll_until, typed
 from tests.system.indicator import indicator
 from tests.system.installation import ROOTS, Installation
@@ -44,7 +44,6 @@ from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, server, tor_bro
 from tests.system.waiting import awaited
 
 __all__ = ["private_tor", "server"]
-NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="installing into a chroot needs root")
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(3600), NEEDS_ROOT]
 
 PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}
@@ -66,12 +65,6 @@ install -d -m 700 -o {USER} -g {USER} {BACKUPS}
 """
 
 
-def run(*command, **options) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL, **options)
-    assert done.returncode == 0, f"{command}\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
-    return done.stdout
-
-
 @pytest.fixture(scope="module", params=PYTHONS)
 def suite(request: pytest.FixtureRequest) -> str:
     return request.param
@@ -90,43 +83,6 @@ def released_package(commit: str, python: str, folder: Path) -> Path:
     run("git", "checkout", "-q", commit, cwd=folder)
     shutil.copytree(ROOT / ".run/wheels", folder / ".run/wheels")
     return Path(run(sys.executable, "-c", BUILD_RELEASED, python, cwd=folder).strip())
-
-
-class Debian:
-    """A minimal Debian in a directory, with the user ann."""
-
-    def __init__(self, suite: str, root: Path) -> None:
-        kept = ROOT / ".run" / "debian" / f"{suite}.tar"
-        if not kept.exists():
-            kept.parent.mkdir(exist_ok=True)
-            options = "--variant=minbase", "--mode=root", "--dpkgopt=force-unsafe-io"
-            run("unshare", "--mount", "mmdebstrap", *options, suite, kept.with_name("partial.tar"))
-            kept.with_name("partial.tar").rename(kept)
-        root.mkdir(mode=0o755)
-        run("tar", "-xf", kept, "-C", root)
-        self.root = root
-        self.home = Home(root / "home/ann/.lucid")
-        self.run("useradd -m ann && apt-get update")
-
-    def command(self, script: str, user: str = "root") -> list[str]:
-        """Return the command that runs a script there. Whatever it leaves running ends with it."""
-        environment = ["env", "-i", "PATH=/usr/sbin:/usr/bin", "DEBIAN_FRONTEND=noninteractive", "HOME=/home/ann"]
-        enter = 'mount --rbind /dev "$0/dev" && mount -t proc proc "$0/proc" && exec chroot "$@"'
-        chroot = [f"--userspec={user}:{user}", str(self.root), *environment, "sh", "-ec", script]
-        return ["unshare", "--mount", "--pid", "--kill-child", "sh", "-c", enter, str(self.root), *chroot]
-
-    def run(self, script: str, user: str = "root") -> str:
-        return run(*self.command(script, user))
-
-    def install(self, package: Path) -> str:
-        """Install a package, and return what apt printed and the programs that are running afterwards."""
-        shutil.copy(package, self.root / "tmp/lucid.deb")
-        (self.root / "tmp/lucid.deb").chmod(0o644)
-        (self.root / "etc/tor").mkdir(exist_ok=True)
-        if not (self.root / "etc/tor/torrc").exists():  # should its service start, it must not reach the real network
-            (self.root / "etc/tor/torrc").write_text("DisableNetwork 1\nSocksPort 0\n")
-        options = "-y --no-install-recommends -o Dpkg::Options::=--force-confold"
-        return self.run(f"apt-get install {options} /tmp/lucid.deb; sed 's/^/running: /' /proc/[0-9]*/comm")
 
 
 @pytest.mark.parametrize("suite", ["trixie"], indirect=True)
