@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from pipeline.child import child
+from pipeline.patience import move_on_when_stalled
 from pipeline.sources.sound import NoSoundError
 from pipeline.system_packages import install_command
 
@@ -73,7 +74,7 @@ def _prepare_commands(directory: Path, socket: Path) -> list[list[str]]:
 
 
 async def _wait_for(socket: Path) -> bool:
-    with trio.move_on_after(START_S):
+    with move_on_when_stalled(START_S):
         while True:
             with suppress(OSError):
                 async with await trio.open_unix_socket(socket):

@@ -19,6 +19,7 @@ import trio
 
 from node.virtual_desktops.sound_server import sound_server
 from pipeline.child import child
+from pipeline.patience import move_on_when_stalled
 from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority, open_display
 from pipeline.sources.x11.viewport import XErrorTranslator
 from pipeline.system_packages import missing_program
@@ -165,7 +166,7 @@ def _unused_display() -> str:
 async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str) -> bytes:
     """Read the display number, which the server writes once it accepts clients."""
     output = b""
-    with trio.move_on_after(START_S):
+    with move_on_when_stalled(START_S) as waiting:
         while not output.endswith(b"\n"):
             more = await numbers.receive_some(32)
             if not more:
@@ -175,7 +176,8 @@ async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str)
         with open(complaints, "rb") as log:
             lines = log.read()[-4096:].decode(errors="replace").replace("(EE)", "").split("\n")
         last = next((text.strip() for text in reversed(lines) if text.strip()), "no error output")
-        raise NoDisplayError(f"{server} did not start: {last}")
+        when = f" within {START_S:g} s" if waiting.cancelled_caught else ""
+        raise NoDisplayError(f"{server} did not start{when}: {last}")
     return output.strip()
 
 

@@ -25,6 +25,7 @@ from consensus.backoff import RetryDelays
 from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.child import child
+from pipeline.patience import move_on_when_stalled
 from pipeline.programs import python_command
 from pipeline.proofs.wording import NO_SOUND, SOUND_FELL_SILENT, public_part
 from pipeline.sources.pulse import DEFAULT_INPUT, DEFAULT_OUTPUT, RATE
@@ -288,7 +289,7 @@ async def check(address: str, source: str) -> str:
             stop.set()
         return _SILENT if data is None else ""
 
-    with trio.move_on_after(START_S):
+    with move_on_when_stalled(START_S):
         done = await trio.run_process(_listener(address, source), capture_stdout=True, capture_stderr=True, check=False)
         device = done.stdout.decode()
         reason = done.stderr.decode(errors="replace").strip()

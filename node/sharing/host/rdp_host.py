@@ -37,6 +37,7 @@ from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
 from node.virtual_desktops.sandbox.bubblewrap import namespace_remedy
 from node.virtual_desktops.x_server import virtual_display, x_server
 from pipeline.child import child
+from pipeline.patience import move_on_when_stalled
 from pipeline.proofs.rights import Right
 from pipeline.sources.x11.display import open_display
 from pipeline.system_packages import install_command
@@ -418,7 +419,7 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
             # fmt: on
             begin = f"DISPLAY={lock} HOME={folder} {XRDP}-chansrv & exec {XRDP} -n -c {folder}/config"
             async with child([*wall, "sh", "-c", begin]):
-                with trio.move_on_after(START_S):
+                with move_on_when_stalled(START_S):
                     while not server.door.exists():  # noqa: ASYNC110 - xrdp does not signal readiness
                         await trio.sleep(0.05)
                 if not server.door.exists():
