@@ -469,13 +469,9 @@ def test_all_asks_on_a_terminal_before_it_installs(machine: Machine, keys, insta
     assert machine.installed() == installed
 
 
-@pytest.mark.parametrize(
-    ("missing", "installed"),
-    [("pulseaudio", []), ("pipewire-pulse", []), ("pulseaudio pipewire-pulse", ["pipewire-pulse"])],
-)
-def test_sound_server_that_is_there_is_kept(machine: Machine, missing: str, installed: list[str]) -> None:
-    assert machine.lucid("setup", "desktop", MISSING=missing).returncode == 0
-    assert machine.installed() == installed
+def test_desktops_sound_server_is_not_replaced(machine: Machine) -> None:
+    assert machine.lucid("setup", "desktop", MISSING="pulseaudio pipewire-pulse pipewire-audio").returncode == 0
+    assert machine.installed() == []
 
 
 @pytest.mark.parametrize("user", ["0", "1000"], ids=["root", "sudo without a password"])
