@@ -236,6 +236,7 @@ def add_times(table: Path, directory: Path) -> None:
 
 def run_selection(tier: Tier, arguments: Sequence[str], directory: Path) -> Outcome:
     """Install what the selected tests of a tier need, and run them without coverage."""
+    say("== collecting the selected tests")
     return run_job(Job(directory / "tests.xml", tier.marks, [*worker_options(directory), *INSTALLING, *arguments]))
 
 

@@ -9,6 +9,7 @@ from tests.needs import parts_of
 
 NOT_INSTALLED = 30
 """The exit code after a declined or failed installation. pytest itself uses those up to 6."""
+_LEFT_OUT = pytest.StashKey[int]()
 
 
 def parts_to_install(items):
@@ -18,14 +19,27 @@ def parts_to_install(items):
     return sorted(set().union(*map(parts_of, extended), ["run"] * has_system_test))
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_finish(session):
-    if session.config.option.collectonly or not (parts := parts_to_install(session.items)):
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    """If the installation is declined or fails, run at least the tests that need nothing."""
+    if config.option.collectonly or not (parts := parts_to_install(items)):
         return
-    capture = session.config.pluginmanager.getplugin("capturemanager")
+    capture = config.pluginmanager.getplugin("capturemanager")
     capture.suspend_global_capture(in_=True)  # the script may ask a question
     code = subprocess.run([ROOT / "lucid", "setup", "ask", *parts], check=False).returncode
     capture.resume_global_capture()
     capture.suspend_global_capture()
     if code:
-        pytest.exit("what these tests need is not installed", NOT_INSTALLED)
+        runnable = [item for item in items if not parts_to_install([item])]
+        config.stash[_LEFT_OUT] = len(items) - len(runnable)
+        items[:] = runnable
+
+
+def pytest_sessionfinish(session):
+    if _LEFT_OUT in session.config.stash and not session.testsfailed:
+        session.exitstatus = NOT_INSTALLED
+
+
+def pytest_unconfigure(config):
+    if _LEFT_OUT in config.stash:
+        print(f"!! {config.stash[_LEFT_OUT]} of the selected tests did not run: what they need is not installed")

@@ -63,6 +63,7 @@ def test_only_the_needs_of_the_selection_are_installed(arguments, passed, parts,
     assert done.stdout.partition("called: setup ask ")[2].partition("\n")[0] == parts
 
 
-def test_nothing_runs_if_the_installation_fails(tmp_path):
+def test_only_tests_without_needs_run_if_the_installation_fails(tmp_path):
     done = run(tmp_path, "test_suite.py", setup_code=3)
-    assert (done.returncode, "passed" in done.stdout) == (NOT_INSTALLED, False)
+    assert (done.returncode, "1 passed" in done.stdout) == (NOT_INSTALLED, True)
+    assert done.stdout.splitlines()[-1].startswith("!! 4 of the selected tests did not run")

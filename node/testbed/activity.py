@@ -44,10 +44,14 @@ class DevnetActivity:
 
     def lines(self) -> list[str]:
         """Return a table of the nodes, followed by the newest blocks."""
-        lines = ["node      peers  DHT contacts  blocks led  copies of the session's files"]
+        lines = ["node      peers  DHT contacts  blocks led  stores"]
         for row in self.nodes:
             led = sum(block.leader == row.node for block in self.blocks)
-            copies = "the original" if row.node == self.owner else f"{row.replicas}, {size(row.replica_bytes)}"
+            copies = (
+                "the original"
+                if row.node == self.owner
+                else f"copies of {row.replicas} files, {size(row.replica_bytes)}"
+            )
             lines.append(f"{row.node[:8]}{row.peers:>7}{row.contacts:>14}{led:>12}  {copies}")
         for height, block in list(enumerate(self.blocks, 1))[-_EXAMPLE_BLOCKS:]:
             role = "the fallback proposer" if block.is_fallback else "an elected leader"

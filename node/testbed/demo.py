@@ -12,6 +12,7 @@ Only this demonstration makes that choice: a node takes its transport from its n
 import argparse
 import json
 import os
+import secrets
 import shlex
 import shutil
 import signal
@@ -47,6 +48,7 @@ from pipeline.child import child
 from pipeline.patience import move_on_when_stalled
 from pipeline.programs import enter, python_command
 from pipeline.proofs.archive import chunk_name, entries
+from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.manifest import Chunk
 from pipeline.session import cause
 from pipeline.sources.messages import GENERATED_DISPLAY
@@ -59,6 +61,7 @@ CHUNKS: Final = 3
 NODES: Final = 5
 CHUNK_BYTES: Final = "5000000:8000000"
 """Smaller than the default, so that the demonstration takes two minutes."""
+_CARD: Final = "a test card (bars, boxes and noise)"
 TIMEOUT_S: Final = 300.0
 """The timeout of each step, apart from the time in which the processes are working."""
 
@@ -146,11 +149,11 @@ def _short(path: Path) -> str:
 async def _desktop(name: str | None) -> AsyncIterator[tuple[str, str]]:
     """Yield the display to record, and a description of it."""
     if name is not None:
-        yield name, "generated frames of a moving test card" if name == GENERATED_DISPLAY else f"the screen {name}"
+        yield name, f"generated frames of {_CARD}" if name == GENERATED_DISPLAY else f"the screen {name}"
         return
     card = python_command("pipeline.sources.testcard", "--display")
     async with virtual_display(*SIZE) as virtual, child([*card, virtual]):
-        yield virtual, f"a virtual desktop {virtual} with a moving test card"
+        yield virtual, f"a virtual desktop {virtual} with {_CARD}"
 
 
 def _progress(stage: Demonstration) -> list[Chunk]:
@@ -167,7 +170,7 @@ def _progress(stage: Demonstration) -> list[Chunk]:
 async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], float]:
     began = time.monotonic()
     async with _desktop(stage.plan.display) as (name, what):
-        stage.console.say(f"Recording {what} to fill {format_count(chunks, 'chunk')} …")
+        stage.console.say(f"Recording {what} for {format_count(chunks, 'full chunk')} of video …")
         progress = stage.console.progress("recorded")
         words = ["record", "--display", name, "--chunk-bytes", CHUNK_BYTES]
         if name == GENERATED_DISPLAY:
@@ -181,7 +184,7 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
                 with move_on_when_stalled(2 * TIMEOUT_S, recorder.pid):
                     while recorder.poll() is None:
                         video = [chunk for chunk in _progress(stage) if chunk.stream is Stream.VIDEO]
-                        progress.update(sum(chunk.plain for chunk in video), f"({len(video)} chunks)")
+                        progress.update(sum(chunk.plain for chunk in video), f"({len(video)} of {chunks})")
                         if len(video) >= chunks:
                             break
                         await trio.sleep(POLL_S)
@@ -271,8 +274,10 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
     await _wait_until_safe(stage, recorded["session"])
     export = ("export", recorded["session"], "--anchored", "--out")
     await stage.ask(*export, str(bundle), "--with-chunks")
-    fits_page = bundle.stat().st_size <= EMBEDDED_BYTES_MAX
-    await stage.ask(*export, str(page), "--in-page", *["--with-chunks"] * fits_page)
+    fits_page = bundle.stat().st_size <= EMBEDDED_BYTES_MAX * 0.99  # the key needs some space too
+    (passphrase := root / f"{short}.passphrase").write_text(f"{secrets.token_hex(6)}\n", encoding="ascii")
+    playable = ["--playable", "--playable-passphrase-file", str(passphrase)]
+    await stage.ask(*export, str(page), "--in-page", *playable * fits_page)
     shutil.copyfile(stage.home.network, network)
     offline = ("--network", str(network), "--require", "final")
     verdict = await stage.ask("verify", str(bundle), *offline, home=root / "auditor")
@@ -283,11 +288,12 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
     if not verdict["valid"] or verdict["anchored"] != "final" or not caught:
         console.warn("the verifier gave a wrong result: keep .run/ and report this")
         return NO
+    signer = fingerprint(stage.owner.node)
     opened = verdict["opened"]
     closed = verdict["closed"]
     rows = (
         ("session", recorded["session"]),
-        ("chunks", f"{recorded['chunks']}"),
+        ("chunks", f"{recorded['chunks']}, including those that are not full"),
         ("bytes in, out", f"{size(recorded['bytes_in'])}, {size(recorded['bytes_out'])}"),
         ("Merkle root", recorded["root"]),
         ("time", clock(seconds)),
@@ -301,6 +307,8 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
         ("one bit flipped", f"refused: {caught[0]['chunk']}: {caught[0]['reason']}"),
         ("playable video", _short(video)),
         ("auditor's page", f"{_short(page)}, which checks the proof in any browser"),
+        *[("its passphrase", f"{passphrase.read_text(encoding='ascii').strip()}, to play it there")] * fits_page,
+        ("signer", signer),
     )
     activity = await survey_activity(stage.net, stage.owner)
     console.say("The network:", *(f"  {line}" for line in activity.lines()))
@@ -309,7 +317,7 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
     where = ["--home", _short(stage.home.path)]
     suggestions = [
         *[["xdg-open", _short(page)]] * bool(shutil.which("xdg-open")),
-        [lucid_node, "verify", _short(bundle), "--network", _short(network)],
+        [lucid_node, "verify", _short(bundle), "--network", _short(network), "--signer", signer],
         [lucid_node, "verify", _short(copy), "--network", _short(network)],
         [lucid_node, "sessions", *where],
     ]
@@ -327,7 +335,7 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
 
 async def _interruptible(show: Callable[[], Awaitable[int]]) -> int:
     """Run the demonstration. SIGTERM stops it and its network, like Ctrl-C."""
-    code = UnavailableError.code
+    code = None
     async with trio.open_nursery() as nursery:
 
         async def stop() -> None:
@@ -338,6 +346,8 @@ async def _interruptible(show: Callable[[], Awaitable[int]]) -> int:
         nursery.start_soon(stop)
         code = await show()
         nursery.cancel_scope.cancel()
+    if code is None:
+        raise UnavailableError("interrupted: the demonstration's nodes have been stopped")
     return code
 
 
@@ -357,10 +367,13 @@ def main() -> int:
         help="how the nodes connect (default: tor, or loopback if tor cannot be installed)",
     )
     parser.add_argument("--root", type=Path, default=RUN, help="the working directory (default: .run)")
+    parser.add_argument("--only-parse", action="store_true", help=argparse.SUPPRESS)  # for ./lucid, before it installs
     program.open_streams()
     options = parser.parse_args()
     if options.chunks < 1:
         parser.error("--chunks must be at least 1")
+    if options.only_parse:
+        return DONE
     console = Console(as_json=options.json)
 
     show = partial(_show, options.root.absolute(), console, options.transport, options.chunks, keep=options.keep)

@@ -449,6 +449,15 @@ def test_demonstration_starts_on_a_system_without_apt(machine: Machine, tmp_path
     assert machine.called()[-1].endswith("node.testbed.demo")
 
 
+def test_mistyped_option_is_refused_before_a_package_is_installed(machine: Machine) -> None:
+    assert machine.lucid("run", "--trasport", "tor", MISSING="tor xvfb", MODULE_EXIT="2").returncode == 2
+    assert machine.installed() == []
+
+
+def test_devnet_without_tor_names_the_other_transport(machine: Machine) -> None:
+    assert "--transport loopback needs no tor" in machine.lucid("devnet", ID="1000", MISSING="tor").stderr
+
+
 def test_sudo_asks_for_the_password_on_a_terminal(machine: Machine) -> None:
     done = machine.lucid("run", keys="secret\n", ID="1000", MISSING="tor xvfb")
     assert "password to install tor xvfb" in done.stderr
