@@ -14,6 +14,7 @@ from tests.features import FEATURE_TESTS, FEATURES, is_feature_test
 from tests.selection import ALL, DEFAULT, EXTENDED, LINTED, LONG, MEASURING, TIERS, count_left_out, is_extended
 from tools.tasks import LINT_CHECKS
 
+README = (ROOT / "README.md").read_text()
 UNMEASURED_FILES_MAX = 60
 """How many test files may be added, moved or deleted before the costs have to be measured again."""
 
@@ -51,7 +52,7 @@ def test_each_feature_names_an_existing_test(entry: str) -> None:
 
 
 def test_quick_tests_cover_each_part_in_the_readme() -> None:
-    table = (ROOT / "README.md").read_text().partition("| Part |")[2].partition("\n\n")[0]
+    table = README.partition("| Part |")[2].partition("\n\n")[0]
     parts = {part.strip() for part in re.findall(r"^\| (\w[\w ]*)", table, re.MULTILINE)}
     assert len(parts) >= 8
     assert parts <= FEATURES.keys()

@@ -65,7 +65,7 @@ return {
 
 
 async def inspect_report(path: Path) -> dict[str, Any]:
-    async with browser() as shown:
+    async with browser("webkit") as shown:
         await shown.show(path)
         stepped = []
         if await shown.run("return !!document.querySelector('.player canvas')"):

@@ -63,7 +63,7 @@ def test_usual_tools_need_no_compiler(newcomer, commands):
 
 
 def advised_packages():
-    files = run("git", "ls-files", "lucid", "README.md", "docs/*.md", "*.py", ":!tests", cwd=ROOT).splitlines()
+    files = run("git", "ls-files", "lucid", "*.md", "*.py", ":!tests", cwd=ROOT).splitlines()
     text = "\n".join((ROOT / file).read_text() for file in files)
     advised = {name for pattern in ADVICE for names in re.findall(pattern, text, re.M) for name in names.split()}
     return advised | {*re.findall(r"^\w\S+", (ROOT / "pipeline/system_packages.txt").read_text(), re.M)}

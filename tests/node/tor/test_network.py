@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -217,8 +218,10 @@ async def test_restart_deletes_only_the_state_of_its_nodes(monkeypatch: pytest.M
 async def test_startup_timeout_quotes_the_log(tmp_path: Path, autojump_clock: trio.abc.Clock) -> None:
     messages = ["one", "two", "three", "New control connection opened.", "four"]
     (tmp_path / "log").write_text("".join(f"Jan 01 01:06:52.000 [notice] {message}\n" for message in messages))
+    node = network.TorNode(tmp_path, "127.0.0.1")
+    node.process = SimpleNamespace(pid=1 << 30)  # no process has this ID, so none is working
     with pytest.raises(NoTorNetworkError, match=r"^no circuit within 120 s: two; three; four \(see /.*/log\)$"):
-        with network._stage("no circuit", network.TorNode(tmp_path, "127.0.0.1")):
+        with network._stage("no circuit", node):
             await trio.sleep_forever()
 
 
