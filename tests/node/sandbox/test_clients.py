@@ -28,6 +28,7 @@ async def test_both_clients_pay_stake_and_multisign_with_the_same_results(tmp_pa
             command = [*map(str, CLIENTS[name]), box.url, box.faucet.hex(), str(TOKEN)]
             said[name] = json.loads((await trio.run_process(command, capture_stdout=True)).stdout)
 
+        await box.mine()  # the genesis block has no `number` in TRON's JSON, and tronweb needs one
         for name in CLIENTS:
             nursery.start_soon(ask, name)
     for name, seen in said.items():
