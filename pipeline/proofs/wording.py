@@ -218,6 +218,9 @@ CHUNK_LOST: Final = _Template("{stream}/{number} was lost: it is neither sealed 
 FILE_MISSING: Final = _Template("{stream}/{number} is in the records, its file is not there")
 FILE_DIFFERS: Final = _Template("the file of {stream}/{number} holds other bytes than a head vouches for")
 JOURNAL_DIFFERS: Final = _Template("the journal of {stream}/{number} holds other bytes than a head vouches for")
+JOURNAL_TORN: Final = _Template(
+    "the journal of {stream}/{number} ended in {number} unreadable bytes that no head covers, as after a power cut"
+)
 RECORDS_MISSING: Final = _Template("the records lack {number} chunks of the {stream}")
 UNTIMED: Final = _Template(
     "{number} chunks from {stream}/{number} on were taken in from their files: their records, with times and gaps, "

@@ -10,7 +10,8 @@ records cannot be moved, repeated or altered. The nonce is mark ‖ number, wher
 plaintext. A machine that is rolled back to a snapshot and then records different data therefore never reuses a nonce.
 
 The check is a keyed BLAKE3 of both headers. It distinguishes a last record that was truncated by a crash from a
-modified length. Any other authentication failure is a modification; the records after it are located and kept.
+modified length. After any other authentication failure, the next records are located and kept. If there is none, the
+cause may also be a power cut, which can leave zeros or stale blocks in place of data that was not synced.
 """
 
 import os
@@ -20,7 +21,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from blake3 import blake3
 
@@ -162,6 +163,17 @@ class Recovered:
     gaps: tuple[GapNote, ...]
     damage: tuple[str, ...]
     """One message per modified or missing record. A truncated last record is not damage."""
+    torn_bytes: int = 0
+    """The length of an unreadable end that no valid record follows."""
+    inner_damage: tuple[str, ...] = ()
+    """The messages of `damage` that are not about that end."""
+
+
+class _Unreadable(NamedTuple):
+    """A record that fails its check or its authentication, and its offset after the file's header."""
+
+    message: str
+    offset: int
 
 
 def has_header(file: Path, stream: Stream, index: int) -> bool:
@@ -179,10 +191,15 @@ def recover(file: Path, keys: SessionKeys, stream: Stream, index: int) -> Recove
     if len(raw) < len(expected) and expected.startswith(raw):
         return Recovered(stream, index, b"", Millis(0), Millis(0), (), ())  # killed while it was being created
     damage = [] if raw.startswith(expected) else [f"the header of {name} was changed"]
+    torn_from, inner_count = (0 if damage else len(raw)), 0
     data = bytearray()
     gaps: list[GapNote] = []
     times: list[Millis] = []
     for record in _records(raw[len(expected) :], expected, keys.journal(stream, index)):
+        if isinstance(record, _Unreadable):
+            damage.append(f"{name}: {record.message}")
+            torn_from = min(torn_from, len(expected) + record.offset)
+            continue
         match record:
             case str():
                 damage.append(f"{name}: {record}")
@@ -193,11 +210,13 @@ def recover(file: Path, keys: SessionKeys, stream: Stream, index: int) -> Recove
                 gaps.append(unpack(GapNote, plain))
             case _:
                 damage.append(f"{name}: a record of unknown kind")
+        torn_from, inner_count = len(raw), len(damage)
     first, last = (min(times), max(times)) if times else (Millis(0), Millis(0))
-    return Recovered(stream, index, bytes(data), first, last, tuple(gaps), tuple(damage))
+    torn_bytes, inner = len(raw) - torn_from, tuple(damage[:inner_count])
+    return Recovered(stream, index, bytes(data), first, last, tuple(gaps), tuple(damage), torn_bytes, inner)
 
 
-def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[tuple[int, bytes] | str]:
+def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[tuple[int, bytes] | _Unreadable | str]:
     key, check_key = keys
     at = 0
     due = 0
@@ -207,7 +226,7 @@ def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[t
         if head[_MARKED:] != _check(check_key, header, head[:_MARKED]):
             lost_from = at
             at = _resume(raw, at + 1, header, check_key)
-            yield f"record {due} was changed; {at - lost_from} bytes are lost"
+            yield _Unreadable(f"record {due} was changed; {at - lost_from} bytes are lost", lost_from)
             due = _RECORD.unpack_from(raw, at)[1] if at < len(raw) else due
             continue
         start = at + _HEAD_BYTES
@@ -223,7 +242,7 @@ def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[t
         try:
             yield kind, decrypt(key, _nonce(head), raw[start:at], header + head)
         except ChunkAuthenticationError:
-            yield f"record {number} does not authenticate"
+            yield _Unreadable(f"record {number} does not authenticate", start - _HEAD_BYTES)
 
 
 def _resume(raw: bytes, at: int, header: bytes, check_key: bytes) -> int:

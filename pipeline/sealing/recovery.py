@@ -38,6 +38,7 @@ from pipeline.proofs.manifest import (
     Manifest,
     Note,
     Opening,
+    Tail,
     new_note,
     order,
     sign,
@@ -266,9 +267,13 @@ def _check_unheaded_chunks(
     return wrong
 
 
+def _tails_of(heads: Sequence[Head], saved: journal.Recovered) -> list[Tail]:
+    return [tail for head in heads for tail in head.tails if (tail.stream, tail.index) == (saved.stream, saved.index)]
+
+
 def _contradicts_heads(heads: Sequence[Head], saved: journal.Recovered, keys: SessionKeys) -> bool:
     """Return whether a head commits to different data than was recovered for an open chunk."""
-    tails = [tail for head in heads for tail in head.tails if (tail.stream, tail.index) == (saved.stream, saved.index)]
+    tails = _tails_of(heads, saved)
     # Missing bytes are left to the verifier, whose fault names the head.
     return any(len(saved.data) >= tail.size and not holds(tail, saved.data, keys) for tail in tails)
 
@@ -285,13 +290,29 @@ def _note_losses(chunks: Sequence[Chunk], rest: _RecoveryState, now: Callable[[]
         rest.incidents[INCIDENTS_MAX:] = [new_note(now(), wording.MORE(more), damaging=True)]
 
 
-def _journal_damage(
-    inspected: journal.Recovered, heads: Sequence[Head], keys: SessionKeys, *, is_sealed: bool
-) -> list[wording.Wording]:
-    damage = [public_part(sentence, wording.DAMAGED) for sentence in inspected.damage]
+def _journal_notes(
+    inspected: journal.Recovered,
+    heads: Sequence[Head],
+    keys: SessionKeys,
+    now: Callable[[], Millis],
+    *,
+    is_sealed: bool,
+    is_newest: bool,
+) -> list[Note]:
+    """Return a journal's incidents. Its unreadable end is damage only if that end is known to have been synced.
+
+    The writer syncs a journal before it signs a head over it, seals its chunk or starts the next one.
+    """
+    is_covered = any(tail.size > len(inspected.data) for tail in _tails_of(heads, inspected))
+    is_torn = inspected.torn_bytes and is_newest and not (is_sealed or is_covered)
+    sentences = inspected.inner_damage if is_torn else inspected.damage
+    damage = [public_part(sentence, wording.DAMAGED) for sentence in sentences]
     if not is_sealed and _contradicts_heads(heads, inspected, keys):
         damage.append(wording.JOURNAL_DIFFERS(inspected.stream, inspected.index))
-    return damage
+    notes = [new_note(now(), sentence, damaging=True) for sentence in damage]
+    if is_torn:
+        notes.append(new_note(now(), wording.JOURNAL_TORN(inspected.stream, inspected.index, inspected.torn_bytes)))
+    return notes
 
 
 async def _seal_rest(
@@ -311,8 +332,11 @@ async def _seal_rest(
     for _, index, file in journals:
         inspected = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
         rest.unread += [file] if inspected.damage else []
-        damage = _journal_damage(inspected, heads, keys, is_sealed=index < count)
-        rest.incidents += [new_note(now(), sentence, damaging=True) for sentence in damage]
+        # A last chunk with no more than what the journal yields may be the work of an interrupted recovery.
+        is_sealed = index < count and not (line[-1].index == index and line[-1].plain == len(inspected.data))
+        rest.incidents += _journal_notes(
+            inspected, heads, keys, now, is_sealed=is_sealed, is_newest=index == journals[-1][1]
+        )
         if index >= count and (inspected.data or inspected.gaps):
             left[index] = inspected
     end = max(left, default=count if not (line and line[-1].flags & Flags.LAST) else -1)

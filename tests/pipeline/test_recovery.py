@@ -344,6 +344,44 @@ async def test_damaged_journal_yields_intact_records_and_a_fault(tmp_path: Path)
     )
 
 
+def tear(file, at, filler=bytes):
+    """Replace the end of a journal as a power cut can, and return the file's content."""
+    raw = file.read_bytes()
+    file.write_bytes(torn := raw[:at] + filler(len(raw[at:])))
+    return torn
+
+
+@pytest.mark.parametrize("filler", [bytes, random.Random(1).randbytes], ids=["zeros", "stale blocks"])
+@pytest.mark.parametrize(("whole", "into"), [(0, -80), (0, -40), (0, 0), (1, 0), (1, 20), (1, 45), (2, 60)])
+async def test_unsynced_end_is_noted_and_kept_but_is_no_fault(tmp_path: Path, whole, into, filler) -> None:
+    disk = await opened(tmp_path)
+    file = journalled(tmp_path, 0, *LINES)
+    start = 80 + sum(69 + len(line) for line in LINES[:whole])
+    torn = tear(file, start + into, filler)
+    lost = len(torn) - (0 if into < 0 else start)
+    for _ in range(2):  # the second recovery follows one that was cut off before its manifest
+        manifest, faults = await closed(disk)
+        assert (faults, played(disk)) == ([], [b"".join(LINES[:whole])])
+        (note,) = manifest.incidents
+        assert f"ended in {lost} unreadable bytes" in note.what
+        assert file.with_suffix(".damaged").read_bytes() == torn
+        disk.ledger.manifest = None
+        file.write_bytes(torn)
+
+
+@pytest.mark.parametrize("proof_of_sync", ["head", "next journal"])
+async def test_unreadable_end_that_was_synced_is_a_fault(tmp_path: Path, proof_of_sync: str) -> None:
+    disk, of = await opened(tmp_path), VIDEO_ONLY
+    tear(journalled(tmp_path, 0, *LINES), -10)
+    if proof_of_sync == "head":
+        tail = Tail(Stream.VIDEO, 0, sum(map(len, LINES)), Digest(bytes(32)))
+        head = Head(of.opening.session, 0, Millis(STARTED), identity(of.opening, of.opening.network), (), (tail,))
+        await disk.headed(sign(head, of.ephemeral, of.opening.network))
+    else:
+        journalled(tmp_path, 1, LINES[0])
+    assert "the journal of video/0: record 2 does not authenticate" in (await closed(disk))[1]
+
+
 async def test_excess_incidents_are_summarised(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     file = journalled(tmp_path, 0, b"!")
