@@ -26,6 +26,7 @@ REDO: Final = "redo"
 REDO_MAGIC: Final = b"LUCRLOG1"
 REDO_ID_BYTES: Final = 16
 RECOVER_HINT: Final = "`lucid-node recover` restores it"
+_LOCKING: Final = "--lock"
 
 
 def redo_position(head: bytes, size: int) -> bytes:
@@ -49,8 +50,17 @@ def store_remedy(code: int | None, path: Path) -> str:
 
 
 def is_truncated(env: lmdb.Environment, path: Path) -> bool:
-    """Return whether the file is too short for the pages of the newest commit."""
-    return os.stat(path / DATA).st_size < (env.info()["last_pgno"] + 1) * env.stat()["psize"]
+    """Return whether the file lacks a page that the newest commit uses.
+
+    LMDB does not write the pages that a commit both takes and frees, so a healthy file can end before its last page.
+    Only reading it tells the two apart, and the child that does so takes a lock, because the store may be in use.
+    """
+    return _missing_bytes(env, path) > 0 and not _is_read_by_child(path, _LOCKING)
+
+
+def _missing_bytes(env: lmdb.Environment, path: Path) -> int:
+    """Compare with the size only after the commit has been read, since a writer may add to both meanwhile."""
+    return (env.info()["last_pgno"] + 1) * env.stat()["psize"] - os.stat(path / DATA).st_size
 
 
 def is_readable(path: Path) -> bool:
@@ -62,9 +72,13 @@ def is_readable(path: Path) -> bool:
     except OSError as error:
         if error.errno not in {errno.EIO, errno.EBADMSG, errno.EUCLEAN}:
             raise  # wrong permissions, for example, are no damage
+    return _is_read_by_child(path)
+
+
+def _is_read_by_child(path: Path, *options: str) -> bool:
     import subprocess  # imported late to keep the startup of read-only commands fast
 
-    command = python_command("node.store.integrity", path)
+    command = python_command("node.store.integrity", path, *options)
     return subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False).returncode == 0
 
 
@@ -90,13 +104,16 @@ def is_consistent(txn: "lmdb.Transaction[bytes]", on_rows: Callable[[int], objec
     return left == 0
 
 
-def _read(path: Path) -> int:
-    with lmdb.open(os.fsencode(path), readonly=True, create=False, lock=False) as env:
-        if is_truncated(env, path):
-            return 1
+def _read(path: Path, locks: bool) -> int:
+    with lmdb.open(os.fsencode(path), readonly=True, create=False, lock=locks) as env:
+        if (missing := _missing_bytes(env, path)) > 0:
+            if missing % env.stat()["psize"]:
+                return 1  # the rest of that page would read as zeros
+            with open(os.devnull, "wb") as nowhere:
+                env.copyfd(nowhere.fileno(), compact=True)  # this also reads the list of free pages
         with env.begin() as txn:
             return 0 if is_consistent(txn) else 1
 
 
 if __name__ == "__main__":
-    enter(_read, Path(sys.argv[1]))
+    enter(_read, Path(sys.argv[1]), _LOCKING in sys.argv[2:])
