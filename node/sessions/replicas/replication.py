@@ -277,6 +277,9 @@ class Replication:
         slot = self._slot()
         if placement is None or not self._chunks.has(chunk):
             return
+        if not placement.has_seed:  # further refusals of the old deposit must not restart the wait for a seed
+            self._undrawn.setdefault(chunk, 0)
+            return
         if slot <= placement.opened and not self._is_postdated(placement):
             return
         later = replace(placement, opened=slot, seed=NO_SEED)

@@ -246,8 +246,8 @@ class SessionReview:
         copies = {file: self._inventory.copies(file) for file in (*summary.files, *dossier_files)}
         weakest = min(dossier_files, key=lambda file: copies[file] or 0, default=None)
         unknown = [file for file, count in copies.items() if count is None]
-        if resume and unknown:
-            self._replication.resume(session, unknown)
+        if resume:  # a reopened placement has no seed and no archive, although the inventory knows its old deposit
+            self._replication.resume(session, copies if dossier is None else unknown)
         if resume and dossier is None:
             self.on_unfinished(session)
         is_settled = dossier is not None and not any(map(self._library.chunks.has, unknown))

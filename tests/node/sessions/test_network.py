@@ -190,6 +190,19 @@ async def test_expired_placement_is_redone_and_its_archive_rebuilt(tmp_path: Pat
         assert alone.replication.placement(file) == later, "it may be held after all"
 
 
+async def test_reopened_placement_gets_its_seed_after_a_restart(tmp_path: Path) -> None:
+    network, made, store = Network(tmp_path), small(), MemoryStore()
+    file = made.chunks[0].file
+    async with network.node(network.server, store=store) as alone:
+        await record(alone, made)
+        await until(lambda: alone.peer.replicate.inventory.deposit(file) is not None)
+        await until(lambda: alone.calendar.slot(alone.host.clock.now()) > alone.replication.placement(file).opened)
+        await alone.replication._reopen(file)
+        alone.replication.forget(file)  # the queue is only in memory
+    async with network.node(network.server, store=store) as again:
+        await until(lambda: again.replication.seeded_placement(file) is not None)
+
+
 async def test_damaged_session_does_not_block_replication_of_others(tmp_path: Path) -> None:
     network, made, store = Network(tmp_path), small(), MemoryStore()
     for number in range(3):  # IDs that sort before and after the intact session

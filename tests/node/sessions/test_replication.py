@@ -164,6 +164,8 @@ async def test_reopened_placement_gets_new_seed_and_ignores_old_commitment(scene
     scene.slot = NOW + 99
     await scene.replication._reopen(CHUNK)
     assert not scene.placement.has_seed
+    scene.slot += 1
+    await scene.replication._reopen(CHUNK)  # another refusal of the old deposit
     assert (await scene.advance(NOW + 100 + REVEALED))[1:] == [(NOW + 99, named(NOW + 99 + REVEALED))]
     await scene.replication._reopen(Digest(named(1)))
     scene.chunks.path(CHUNK).unlink()
