@@ -68,7 +68,7 @@ def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
     """
     try:
         table = tomllib.loads(decode_text(read_input(path, FILE_BYTES_MAX, "scenario", may_be_empty=True)))
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
     known = {"base", "nodes", "minutes", "seed", "network", "options", "faults"}
     if strange := [key for key in table if key not in known]:
@@ -256,7 +256,8 @@ def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str,
         given[key] = parse_option(key, str(text))
     if given.get("adoption_era") or given.get("rules_3_era"):  # only a network under earlier rules can adopt them
         given.setdefault("rules", RULES_1 if given.get("adoption_era") else RULES_2)
-    if scenario.options.get("rule") == parameters.canonical(given).get("leader_rule") == 0:  # a row for each rule
+    if given.get("rule") == 0 or scenario.options.get("rule") == parameters.canonical(given).get("leader_rule") == 0:
+        # 0 leaves the choice to the scenario, which may have a row for each rule.
         given = {key: value for key, value in given.items() if key not in {"rule", "leader_rule"}}
     own = {key: value for key, value in given.items() if key not in parameters.NAMES}
     settings = {key: value for key, value in given.items() if key not in own}

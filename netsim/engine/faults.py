@@ -82,7 +82,7 @@ def parse(text: str) -> Plan:
     """Parse a plan from TOML. Raise InvalidPlanError for unknown tables or fields."""
     try:
         tables = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+    except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise InvalidPlanError(f"the plan is not valid TOML: {error}") from error
     faults: list[Fault] = []
     wrong: list[str] = []

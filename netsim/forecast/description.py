@@ -160,7 +160,7 @@ def load(path: Path) -> dict[str, Any]:
     try:
         text = decode_text(read_input(path, FILE_BYTES_MAX, "network description", may_be_empty=True))
         table = {"network": path.name} if text.startswith(network_rules.NETWORK_FILE) else tomllib.loads(text)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
     for alias, key in ALIASES.items():
         if alias in table:

@@ -48,6 +48,12 @@ class ExcerptSelection:
         """The zone of its first span in times of day, if it has one."""
         return next((span.zone for span in (*self.include, *self.withhold) if isinstance(span, ClockSpan)), None)
 
+    def within(self, length_ms: int) -> tuple[Span, ...]:
+        """Return the chosen times of a recording, in order. Raises UsageError, also for times of day."""
+        if self.zone is not None:
+            raise UsageError("times of day depend on the recording's start: use `locate` instead of `within`")
+        return self.locate(0, length_ms).chosen
+
     def locate(self, origin: int, length_ms: int) -> "LocatedSelection":
         """Return its positions in a recording that starts at `origin`. Raises UsageError if a span lies outside."""
         include, withhold = (

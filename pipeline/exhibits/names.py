@@ -18,10 +18,12 @@ def exhibit_directory(paths: Collection[str]) -> str | None:
     """Return the prefix of an exhibit's paths, or None if there is no exhibit among them.
 
     An exhibit without its version file is still recognised. Otherwise it would pass as a proof with other files.
+    TRAIL alone is no sign, because people also extract it and pack it with a proof.
     """
     for path in sorted(paths):
         name = path.rpartition("/")[2]
         prefix = path.removesuffix(name)
-        if name == VERSION_NAME or (name in {FACTS, TRAIL} and prefix + PROOF in paths):
+        is_sign = name == FACTS or (name == READABLE_TRAIL and prefix + TRAIL in paths)
+        if name == VERSION_NAME or (is_sign and prefix + PROOF in paths):
             return prefix
     return None

@@ -942,7 +942,8 @@ def exhibit_files(members: list[tuple[str, Opener]]) -> dict[str, Opener]:
     members = [(name, opener) for name, opener in members if not re.search(IGNORED, name)]
     top = os.path.commonprefix([name for name, _ in members]).rfind("/") + 1  # noqa: RUF071
     files = {name[top:]: opener for name, opener in members}
-    if "lucid-exhibit" not in files and not ("proof.tar" in files and {"facts.html", "trail.jsonl"} & files.keys()):
+    has_signs = "facts.html" in files or {"trail.txt", "trail.jsonl"} <= files.keys()
+    if "lucid-exhibit" not in files and not ("proof.tar" in files and has_signs):
         raise NotCheckedError("this is not an exhibit: unpack it if it is packed, and name the exhibit or proof in it")
     require(len(files) == len(members), "a file is in the exhibit twice")
     require("proof.tar" in files, "the exhibit has no proof")
