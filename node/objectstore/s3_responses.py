@@ -26,6 +26,7 @@ _TRANSIENT: Final = {
 }
 _THROTTLED: Final = re.compile(r"Throttl|SlowDown|TooManyRequests|(?:Request|Bandwidth)LimitExceeded")
 _FULL: Final = re.compile(r"StorageFull|QuotaExceeded|InsufficientStorage|(?i:storage.?cap.?exceeded)")
+_CAPPED: Final = re.compile(r"(?i)cap.?exceeded")
 _LOCKED: Final = re.compile(r"(?i)object.?lock|\bWORM\b|retention|legal.?hold|immutab")
 _BAD_KEYS: Final = {"InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidSecurity", "InvalidAccessKey"}
 EXPIRED_TOKEN: Final = frozenset({"ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidTokenId"})
@@ -122,6 +123,8 @@ def final_error(failure: S3Failure, response: HttpResponse, title: str, method: 
         return UsageError(f"{title}: there is no such bucket; check its name, or create it first")
     if failure.is_full:
         return UnavailableError(f"{title} is out of space ({failure}): free some space there")
+    if _CAPPED.search(str(failure)):
+        return UnavailableError(f"{title} has reached a cap of its account ({failure}): raise the cap, or wait a day")
     if code == "RequestTimeTooSkewed":
         return UnavailableError(
             f"{title} refuses requests because {_skew(response)} ({code}): set this machine's clock"

@@ -141,6 +141,12 @@ def test_an_object_that_looks_like_a_page_or_an_error_is_returned(data: bytes, s
             r"clock is \d+ minutes ahead",
         ),
         ("get", error(403, "InvalidObjectState"), UnavailableError, "archive storage class"),
+        (
+            "get",
+            error(403, "AccessDenied", Message="download bandwidth cap exceeded"),
+            UnavailableError,
+            "raise the cap",
+        ),
         ("get", error(403, "AllAccessDisabled"), UnavailableError, "contact your provider"),
         ("list", error(403, "AccessDenied"), UsageError, "permission to list the bucket"),
         (
