@@ -38,6 +38,15 @@ def sync(path: Path) -> None:
         os.close(descriptor)
 
 
+def make_directory(path: Path) -> None:
+    """Create a private directory and its parents durably, unless it exists. Raises OSError."""
+    missing = [directory for directory in (path, *path.parents) if not directory.exists()]
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for directory in missing:
+        with suppress(PermissionError):  # a directory that is writable but not readable
+            sync(directory.parent)
+
+
 @contextmanager
 def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path] | None = None) -> Iterator[BinaryIO]:
     """Open a new file for writing. It gets its name if the block succeeds, and is removed otherwise.
@@ -90,7 +99,7 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     symbolic link, its target is replaced. Raises OSError.
     """
     file = Path(os.path.realpath(file))
-    for left in file.parent.glob(f".{file.name}.*.tmp"):
+    for left in leftovers(file):
         left.unlink()
     temporary = file.with_name(f".{file.name}.{os.getpid()}.tmp")
     fd = os.open(temporary, _CREATE, mode)
@@ -104,6 +113,11 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
         raise
     os.replace(temporary, file)
     sync(file.parent)
+
+
+def leftovers(file: Path) -> list[Path]:
+    """Return the temporary files of interrupted calls of `replace`."""
+    return list(file.parent.glob(f".{file.name}.*.tmp"))
 
 
 def _open_unnamed(folder: Path, mode: int) -> tuple[int, Path | None]:

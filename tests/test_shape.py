@@ -47,6 +47,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/text/value_parsers.py",
         "node/home/settings.py",
         "node/home/settings_file.py",
+        "node/home/settings_text.py",
         "node/testbed/",
         "node/web/pages/",
         "node/web/payout_pages/",
@@ -123,6 +124,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/wallet/secret_service.py",
     ),
     "secretstorage": ("node/wallet/secret_service.py",),
+    "tomlkit": ("node/home/settings_text.py",),
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongodb/",)),
     "google": (

@@ -83,6 +83,8 @@ if [ ! -e {home}/vault ]; then
     rm -f {saved}
     (umask 077 && head -c 20 /dev/urandom | base32 >{passphrase})
     sync
+fi
+if [ ! -e {home}/vault ] || [ ! -s {home}/version ]; then
     lucid-node init --home {home} --passphrase-file {passphrase}{join}{quota}
 fi
 # An installed service has the permissions for the tor that was chosen then.

@@ -20,7 +20,7 @@ from node.files.state_file import OnDamage, StateFile
 from node.home import mounts
 from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.home.settings import Config, validate
-from node.home.settings_text import set_values, template
+from node.home.settings_text import edit_settings, save_settings, template
 from node.runtime import ownership, portability
 from node.text import value_parsers
 from node.text.console import shell_word
@@ -299,15 +299,24 @@ class Home:
         """
         self.check_free()
         try:
-            self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self.since.write_text(f"{wall_ms()}\n", encoding="utf-8")
-            self.version.write_text(f"{HOME_VERSION}\n", encoding="utf-8")
-            if not self.settings.exists():
-                self.settings.write_text(set_values(chosen or {}, template()), encoding="utf-8")
+            durable.make_directory(self.path)
+            self.write_first_files(chosen or {})
         except OSError as error:
             raise UnavailableError(
                 f"cannot create a data directory at {self.path} ({reason(error)}): choose another with --home"
             ) from error
+
+    def write_first_files(self, chosen: Mapping[str, int | str]) -> None:
+        """Write what a new directory starts with, but keep any settings. Raises OSError and CommandError."""
+        durable.replace(self.since, f"{wall_ms()}\n".encode(), 0o644)
+        if not (self.settings.exists() and self.settings.stat().st_size):
+            self.write_settings(chosen)
+        durable.replace(self.version, f"{HOME_VERSION}\n".encode(), 0o644)
+
+    def is_half_created(self) -> bool:
+        """Return whether only the keys survived a power cut after `init`, which up to 0.6.0 synced nothing else."""
+        files = (self.version, self.node_id)
+        return os.path.exists(self.vault) and all(os.path.isfile(file) and not file.stat().st_size for file in files)
 
     def keys_since(self) -> int:
         """Return the time before which this node's keys may have been used in another data directory.
@@ -319,7 +328,7 @@ class Home:
             return since
         now = wall_ms()
         with suppress(OSError):
-            self.since.write_text(f"{now}\n", encoding="utf-8")
+            durable.replace(self.since, f"{now}\n".encode(), 0o644)
         return now
 
     def is_unset(self, name: str) -> bool:
@@ -328,11 +337,11 @@ class Home:
         return all(name not in section for section in table.values())
 
     def write_settings(self, chosen: Mapping[str, int | str]) -> None:
-        """Write settings to config.toml. Raise UnavailableError if that fails."""
+        """Write settings to config.toml. Raise UsageError if the result would be invalid, and UnavailableError."""
         file = self.settings
         with explain_os_errors(f"{file} cannot be written"):
-            text = value_parsers.decode_text(file.read_bytes()) if file.exists() else template()
-            durable.replace(file, set_values(chosen, text).encode(), 0o644)
+            text = value_parsers.decode_text(file.read_bytes()) if file.exists() else ""
+        save_settings(file, edit_settings(file, text or template(), chosen))
 
     def check(self) -> None:
         """Raise UnavailableError or UsageError if the directory is missing, inaccessible or from a newer version."""
@@ -360,6 +369,10 @@ class Home:
             raise UnavailableError(
                 f"{self.version} cannot be read ({reason(error)}): check its owner and permissions"
             ) from error
+        if not text and self.is_half_created():
+            raise UsageError(
+                f"{self.path} was not created completely: run `lucid-node init` again, which keeps its keys"
+            )
         if not text.strip().isdigit():
             raise UsageError(f"{self.version} is damaged: {remedy}")
         if int(text) > HOME_VERSION:

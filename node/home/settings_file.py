@@ -10,15 +10,14 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from node.exits import CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import CommandError, ErrorId, UnavailableError, UsageError, reason
 from node.files.state_file import OnDamage
 from node.home.data_directory import Home
 from node.home.loss_check import LossCheck
-from node.home.settings import SETTINGS, Config, check_onion_services, validate
-from node.home.settings_text import set_values, template
+from node.home.settings import SETTINGS, Config, check_onion_services
+from node.home.settings_text import edit_settings, save_settings, template
 from node.text import value_parsers
 from node.text.console import shell_word
-from pipeline import durable
 
 _WRITING: Final = threading.Lock()
 
@@ -92,22 +91,14 @@ class SettingsEdit:
         data = _read(home, version)
         wanted = replace(home.config(), **changes)
         check_onion_services(wanted)
-        text = set_values(changes, value_parsers.decode_text(data) or template())
-        with suppress(ArgumentTypeError):
-            if validate(home.settings, text, value_parsers.settings(text)) == wanted:
-                return cls(home, version, text, wanted)
-        names = ", ".join(SETTINGS[key].path for key in changes)
-        raise UsageError(
-            f"cannot change {names} in {home.settings} because of how the file is written: edit it by hand"
-        )
+        text = edit_settings(home.settings, value_parsers.decode_text(data) or template(), changes)
+        return cls(home, version, text, wanted)
 
     def save(self) -> None:
         """Replace the file atomically. Raises UsageError if it has changed meanwhile, and UnavailableError."""
-        file = self.home.settings
         with _WRITING:
             _read(self.home, self.version)
-            with explain_os_errors(f"{file} cannot be written"):
-                durable.replace(file, self.text.encode(), stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o644)
+            save_settings(self.home.settings, self.text)
 
 
 def _read(home: Home, version: str | None = None) -> bytes:

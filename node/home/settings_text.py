@@ -1,21 +1,24 @@
-"""Writes the text of config.toml: the template, and changes that keep the rest of a file as it is."""
+"""The one writer of config.toml: the template, and changes that keep the rest of a file as it is."""
 
 import json
-import re
+import stat
 import textwrap
+import tomllib
+from argparse import ArgumentTypeError
 from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from node.home.settings import SECTIONS, SETTINGS
+from node.exits import UsageError, explain_os_errors
+from node.home.settings import SECTIONS, SETTINGS, validate
+from node.text import value_parsers
+from pipeline import durable
 
 _TEMPLATE_COLUMNS: Final = 100
 _LATER_SECTIONS: Final = frozenset({"search"})
 """The sections that an earlier release refuses even if they are empty. The template comments out their headers."""
 _UNCOMMENT_HEADER: Final = "## To change a setting of this section, also remove the # in the next line."
-_HEADER: Final = r"(?m)^[ \t]*\[[ \t]*{}[ \t]*\][ \t\r]*(?:#.*)?$"
-_STRING: Final = r"""(?s:'{3}.*?'{3}|"{3}.*?"{3})|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
-_VALUE: Final = rf"""(?:{_STRING})(?![^\s#])|\[(?:{_STRING}|#.*|[^]"'#])*+\]|[^#\r\n]*[^#\s]"""
-"""A string, an array, or unquoted text up to a comment."""
 
 
 def template() -> str:
@@ -31,30 +34,65 @@ def template() -> str:
     return "\n".join(lines) + "\n"
 
 
+def edit_settings(file: Path, text: str, chosen: Mapping[str, int | str]) -> str:
+    """Return a file's text with values set, once it is certain that nothing else changes. Raises UsageError."""
+    try:
+        edited = set_values(chosen, text)
+        wanted = value_parsers.settings(text)
+        for key, value in chosen.items():
+            wanted.setdefault(SETTINGS[key].section, {})[SETTINGS[key].name] = value
+        validate(file, edited, wanted)
+        if tomllib.loads(edited) == wanted:
+            return edited
+        cause = "other settings would change too"
+    except (ArgumentTypeError, ValueError) as error:
+        cause = str(error)
+    names = ", ".join(SETTINGS[key].path for key in chosen)
+    raise UsageError(f"cannot change {names} in {file} ({cause}): edit it by hand")
+
+
+def save_settings(file: Path, text: str) -> None:
+    """Replace the file with a result of `edit_settings`, keeping its mode. Raises UnavailableError."""
+    with explain_os_errors(f"{file} cannot be written"):
+        durable.replace(file, text.encode(), stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o644)
+
+
 def set_values(chosen: Mapping[str, int | str], text: str) -> str:
     """Return the text of a settings file with values set, given by their field names in `Config`.
 
-    A setting replaces its existing line, even a commented one; otherwise it is added at the top of its section.
+    A new setting replaces its commented default. Raises ArgumentTypeError or ValueError if the text is not valid.
     """
+    import tomlkit  # most commands only read settings
+
+    text = value_parsers.settings_as_toml(text)
     for key, value in chosen.items():
-        section = SETTINGS[key].section
-        name = SETTINGS[key].name
-        line = f"{name} = {json.dumps(value, ensure_ascii=False)}"
-        if not re.search(_HEADER.format(section), text):
-            text = text.replace(f"{_UNCOMMENT_HEADER}\n# [{section}]", f"[{section}]")
-        if (begins := re.search(_HEADER.format(section), text)) is None:
-            text = f"{text.rstrip()}\n\n[{section}]\n{line}\n"
-            continue
-        before = text[: begins.end()]
-        rest = text[begins.end() :]
-        ends = re.search(_HEADER.format(r"\w+"), rest)
-        inside, after = (rest, "") if ends is None else (rest[: ends.start()], rest[ends.start() :])
-        assignment = rf"({name}[ \t]*=[ \t]*(?:{_VALUE}))"
-        if active := re.search(rf"(?m)^[ \t]*{assignment}", inside):
-            inside = inside[: active.start(1)] + line + inside[active.end() :]
-        elif commented := re.search(rf"(?m)^# {assignment}", inside):
-            inside = inside[: commented.start()] + line + inside[commented.end() :]
-        else:
-            inside = f"\n{line}{inside}"
-        text = before + inside + after
+        spec = SETTINGS[key]
+        document = tomlkit.parse(_uncommented(text, key))
+        if spec.section not in document:
+            document[spec.section] = tomlkit.table()
+        document[spec.section][spec.name] = tomlkit.value(value_parsers.toml_value(value))
+        text = tomlkit.dumps(document)
+    return text
+
+
+def _uncommented(text: str, key: str) -> str:
+    """Return TOML in which the template's lines for a setting are active, if that changes nothing else."""
+    spec, table = SETTINGS[key], tomllib.loads(text)
+    section = table.get(spec.section, {})
+    if not isinstance(section, dict):
+        raise ValueError(f"{spec.section} is not a section")  # noqa: TRY004 - a mistake in the file
+    if spec.name in section:
+        return text
+    with_header = (
+        text if spec.section in table else text.replace(f"{_UNCOMMENT_HEADER}\n# [{spec.section}]", f"[{spec.section}]")
+    )
+    lines = with_header.split("\n")
+    for number, line in enumerate(lines):
+        if line.startswith(f"# {spec.name} = "):
+            candidate = "\n".join([*lines[:number], line.removeprefix("# "), *lines[number + 1 :]])
+            with suppress(tomllib.TOMLDecodeError, KeyError):
+                changed = tomllib.loads(candidate)
+                del changed[spec.section][spec.name]
+                if changed == table | {spec.section: section}:
+                    return candidate
     return text

@@ -24,12 +24,16 @@ class InitRequest:
     pairing: "OpenedOffer | None" = None
 
 
+def quota_settings(quota_gb: int | None) -> dict[str, int]:
+    """Return the settings for the quota of an `InitRequest`."""
+    return {} if quota_gb is None else {"quota_gb": quota_gb, "replicas_gb": quota_gb}
+
+
 def init_node(home: Home, request: InitRequest) -> Secrets:
     """Create a data directory and return its keys. An existing one is never overwritten. Raises CommandError."""
     network, pairing = request.network, request.pairing
     secrets = Secrets.generate() if pairing is None else pairing.secrets()
-    quotas = {} if request.quota_gb is None else {"quota_gb": request.quota_gb, "replicas_gb": request.quota_gb}
-    with creating_home(home, secrets, request.passphrase, quotas):
+    with creating_home(home, secrets, request.passphrase, quota_settings(request.quota_gb)):
         if network is not None:
             carrier_of(home, network.terms)
             save_network_file(home, network.text, first=not home.network.exists())

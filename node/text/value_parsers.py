@@ -312,23 +312,63 @@ def settings(text: str) -> dict[str, Any]:
     """
     from tomllib import TOMLDecodeError, loads
 
-    with suppress(TOMLDecodeError):
+    with suppress(TOMLDecodeError, RecursionError):
         return loads(text)
-    values: dict[str, Any] = {}
-    inside = values
+    return loads(_lenient_as_toml(text))
+
+
+def settings_as_toml(text: str) -> str:
+    """Return a settings file as valid TOML with the same values and comments. Raises as `settings` does."""
+    from tomllib import TOMLDecodeError, loads
+
+    with suppress(TOMLDecodeError, RecursionError):
+        loads(text)
+        return text
+    return _lenient_as_toml(text)
+
+
+def _lenient_as_toml(text: str) -> str:
+    """Quote each value, and join the sections that have the same name."""
+    sections: dict[str, list[str]] = {"": []}
+    current, names = "", set[tuple[str, str]]()
     for number, row in enumerate([line(row) for row in text.splitlines()], 1):
         if section := _SECTION.fullmatch(row):
-            inside = values.setdefault(section[1].lower(), {})
+            current = section[1].lower()
+            header = "" if current in sections else f"[{_toml_key(current)}]"
+            sections.setdefault(current, []).append(f"{header}  {_comment_in(row)}".strip())
         elif row and row[0] not in "#;":
             assigned = _ASSIGNED.fullmatch(row)
             if assigned is None:
                 shown = "invalid" if "://" in row or "key" in row else repr(row)  # it may contain an API key
                 raise ArgumentTypeError(f"line {number} is {shown}: write NAME = VALUE, or start a comment with #")
-            if assigned[1] in inside:
+            if (current, assigned[1]) in names:
                 raise ArgumentTypeError(f"line {number} sets {assigned[1]} again: remove one of the two")
+            names.add((current, assigned[1]))
             quoted = _QUOTED.fullmatch(assigned[2])
-            inside[assigned[1]] = quoted[1] if quoted else assigned[2].partition("#")[0].rstrip()
-    return values
+            value = quoted[1] if quoted else assigned[2].partition("#")[0].rstrip()
+            comment = _comment_in(assigned[2][quoted.end(1) if quoted else 0 :])
+            sections[current].append(f"{_toml_key(assigned[1])} = {toml_value(value)}  {comment}".rstrip())
+        else:
+            sections[current].append(row and _comment_in(f"#{row[1:]}"))
+    if clashes := [name for name in sections if ("", name) in names]:
+        raise ArgumentTypeError(f"{clashes[0]} is both a setting and a section: remove the setting")
+    return "".join(f"{row}\n" for rows in sections.values() for row in rows)
+
+
+def toml_value(value: int | str) -> str:
+    """Spell a value in TOML 1.0, which is all that `tomllib` reads."""
+    import json
+
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", r"\u007f")
+
+
+def _toml_key(name: str) -> str:
+    return name if name.isascii() else toml_value(name)
+
+
+def _comment_in(text: str) -> str:
+    _, mark, comment = text.partition("#")
+    return mark + "".join(character if character.isprintable() else " " for character in comment)
 
 
 # Dates

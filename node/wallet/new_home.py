@@ -11,6 +11,7 @@ from node.text import value_parsers
 from node.text.request_fields import check_type
 from node.wallet.passphrases import long_enough, vault_bytes
 from node.wallet.vault import Secrets, open_vault, seal_vault
+from pipeline import durable
 
 
 def create_home(home: Home, passphrase: bytes | str | None) -> Secrets:
@@ -43,7 +44,17 @@ def creating_home(
     data = seal_vault(secrets, passphrase)
     home.create({**INITIAL_SETTINGS, **settings})
     yield
-    home.node_id.write_text(f"{secrets.identity.public.hex()}\n", encoding="utf-8")
+    _write_node_id(home, secrets)
     with output(home.vault, len(data)) as out:
         out.write(data)
     offer_identity(home.admin_log, secrets.identity)
+
+
+def complete_home(home: Home, secrets: Secrets, settings: Mapping[str, int]) -> None:
+    """Write the files that a half-created directory has lost. `secrets` are those of its vault."""
+    home.write_first_files({**INITIAL_SETTINGS, **settings})
+    _write_node_id(home, secrets)
+
+
+def _write_node_id(home: Home, secrets: Secrets) -> None:
+    durable.replace(home.node_id, f"{secrets.identity.public.hex()}\n".encode(), 0o644)

@@ -9,18 +9,20 @@ from node.commands.storage.keys import print_keys
 from node.commands.traffic_text import show_expected_traffic
 from node.exits import DONE
 from node.home.data_directory import Home
-from node.joining.initialising import InitRequest, init_node
+from node.joining.initialising import InitRequest, init_node, quota_settings
 from node.network_spec.credit_limit import CREDIT_LIMIT
+from node.network_spec.membership import network_in
 from node.network_spec.storage_terms import explain_storage, storage_fields
 from node.text import value_parsers
 from node.text.console import Console
-from node.wallet.new_home import create_home
+from node.wallet.new_home import complete_home, create_home
 from node.wallet.passphrases import new_passphrase, unlock
 from node.wallet.vault import Secrets
 
 if TYPE_CHECKING:
     from node.joining.pairing import OpenedOffer
 
+_QUOTA_USE: Final = "your own chunks, and the same amount for "
 BACK_UP_KEYS: Final = (
     "Back up the keys now: `lucid-node keys export --out FILE`. Without them no recording can be played."
 )
@@ -28,6 +30,8 @@ BACK_UP_KEYS: Final = (
 
 def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a data directory with new keys, and join a network if one is given. Never overwrite an existing one."""
+    if home.is_half_created():
+        return _complete(args, home, console)
     home.check_free()
     pair = _open_pairing_offer(args)
     named = open_source(args.network, home, console) if args.network else None
@@ -37,7 +41,7 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
         home.check_sockets()
         for line in explain_storage(network.terms):
             console.say(line)
-        quota = choose_quota(quota, home, console, "your own chunks, and the same amount for ")
+        quota = choose_quota(quota, home, console, _QUOTA_USE)
     phrase = None if args.insecure_plaintext_keys else new_passphrase(args.passphrase_file, "the key vault")
     secrets = init_node(home, InitRequest(phrase, network, quota, pair))
     if phrase is None:
@@ -58,6 +62,19 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(BACK_UP_KEYS)
     if named is not None:
         advise_admission(named.terms, home, console)
+    return DONE
+
+
+def _complete(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Finish a directory that has its keys, and so also its network and its pairing."""
+    secrets, quota = unlock(home, args.passphrase_file), args.quota_gb
+    if home.network.exists():
+        quota = choose_quota(quota, home, console, _QUOTA_USE)
+    complete_home(home, secrets, quota_settings(quota))
+    console.say(f"Completed {home.path}, whose creation was interrupted. Its keys and its network are unchanged.")
+    network = network_in(home.network) if home.network.exists() else None
+    print_keys(home, secrets, console, {"network": network, "quota_gb": quota})
+    console.say(BACK_UP_KEYS)
     return DONE
 
 

@@ -96,6 +96,16 @@ def machine(required_options: dict[str, str], typed: Typed, tmp_path: Path) -> M
     return Machine(tmp_path / "pi", tmp_path / "seed")
 
 
+def test_directory_that_a_power_cut_left_half_created_is_completed(machine: Machine) -> None:
+    assert machine.boot(failing="keys export")[0] == 100
+    before = {name: (machine.home / name).read_bytes() for name in ("vault", "version", "node-id")}
+    for name in ("version", "config.toml", "node-id", "since"):  # what `init` of 0.6.0 did not sync
+        (machine.home / name).write_bytes(b"")
+    assert machine.is_waiting()
+    assert {name: (machine.home / name).read_bytes() for name in before} == before
+    assert 'mode = "system"' in (machine.home / "config.toml").read_text()
+
+
 def test_recovery_kit_is_mandatory_and_restores_everything_after_card_loss(
     machine: Machine, typed: Typed, tmp_path: Path
 ) -> None:
