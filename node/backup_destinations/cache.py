@@ -104,7 +104,10 @@ class DestinationCache:
             reporting_failure(self._root, "backup-written", "the list of this machine's snapshots cannot be saved"),
             self._written.open("a", encoding="utf-8") as file,
         ):
-            file.writelines(f"\n{name}" for name in names)
+            file.writelines(f"\n{name}\n" for name in names)  # whatever a crash adds must not join a name
+            file.flush()
+            for path in (self._written, self._written.parent):
+                durable.sync(path)
 
     def inherit(self, names: Iterable[str]) -> None:
         """Remember the snapshots that precede a restore of this data directory. Raises OSError."""

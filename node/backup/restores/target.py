@@ -35,12 +35,17 @@ _WITHOUT_DATA: Final = {
 
 def check_target(home: Home) -> None:
     """Raise UsageError if a restore would overwrite data, and UnavailableError if a node runs there."""
-    if _is_partial(home) or not home.path.exists() or {entry.name for entry in home.path.iterdir()} <= _PREPARED:
+    if _is_partial(home) or not home.path.exists() or {entry.name for entry in _entries(home)} <= _PREPARED:
         return
     if home.vault.exists() and answers(home.path):
         raise UnavailableError(f"the node in {home.path} is running: run `lucid-node quit`, or choose a new directory")
     if not home.vault.exists() or _has_data(home):
         raise _not_empty(home)
+
+
+def _entries(home: Home) -> set[Path]:
+    """Return what is in the directory, apart from a marker whose writing was cut off."""
+    return set(home.path.iterdir()).difference(durable.leftovers(home.restoring))
 
 
 def _not_empty(home: Home) -> UsageError:
@@ -54,7 +59,7 @@ def _is_partial(home: Home) -> bool:
 
 
 def _has_data(home: Home) -> bool:
-    others = (entry for entry in home.path.iterdir() if entry.name not in _WITHOUT_DATA)
+    others = (entry for entry in _entries(home) if entry.name not in _WITHOUT_DATA)
     if any(not entry.is_dir() or any(entry.iterdir()) for entry in others):
         return True
     if not has_store(home.store):
@@ -112,7 +117,7 @@ def prepare_target(home: Home, copy: str) -> None:
             f"{home.path} holds a partial restore of another snapshot, {begun}: remove the directory, "
             "or choose another one"
         )
-    home.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    durable.make_directory(home.path)
     durable.replace(home.restoring, copy.encode())
     if home.version.exists() or is_prepared:
         _set_aside(home)
