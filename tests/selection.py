@@ -76,6 +76,7 @@ MEASURING: Final = (
     "tests/system/test_demonstration.py",
     "tests/system/test_devnet.py",
     "tests/system/test_devnet_trial.py",
+    "tests/system/test_power_cuts.py",
     "tests/system/test_stalled_work.py",
     "tests/system/test_traffic.py",
     "tests/system/test_workday.py",

@@ -1,0 +1,169 @@
+"""Power cuts: `python -m tests.system.power_cuts SCENARIO DIRECTORY [ARGUMENTS]`, as root in a mount namespace.
+
+The image behind a loop device has only what the kernel has sent to the disk, so a copy is what the next boot finds.
+Torn sectors and a disk that ignores flushes are not modelled.
+"""
+
+import io
+import json
+import os
+import random
+import subprocess
+import sys
+from contextlib import contextmanager, redirect_stdout
+from itertools import count
+from pathlib import Path
+
+import av
+import trio
+
+from node.cli import main
+from node.virtual_desktops.x_server import virtual_display
+from pipeline import durable
+from pipeline.child import child
+from pipeline.clock import wall_ms
+from pipeline.programs import python_command
+from pipeline.sources.testcard import read_clock
+from tests.system.cards import card
+from tests.system.crash import HEIGHT, SMALL, WIDTH
+from tests.system.waiting import awaited
+
+MOUNT_OPTIONS = {"ext4": "noinit_itable", "xfs": "nouuid", "btrfs": "defaults"}
+CUTS_PER_RECORDING = 10
+REBUILT = {"lock.mdb", "owner", ".reserve", ".lock"}
+"""Files whose content does not matter after a restart."""
+_numbers = count()
+
+
+def run(*words):
+    return subprocess.check_output([*map(str, words)], text=True).strip()
+
+
+class LoopDisk:
+    def __init__(self, image, kind):
+        self.image, self.kind, self.path = image, kind, image.with_suffix("")
+
+    @classmethod
+    def create(cls, directory, kind="ext4"):
+        image = directory / f"{next(_numbers)}.img"
+        run("truncate", "-s", "4G", image)
+        run(f"mkfs.{kind}", "-q", image)
+        return cls(image, kind)
+
+    @contextmanager
+    def mounted(self):
+        """Boot from the disk, and discard it afterwards."""
+        self.path.mkdir()
+        run("mount", "-o", f"loop,noatime,{MOUNT_OPTIONS[self.kind]}", self.image, self.path)
+        self._statistics = Path("/sys/block", Path(run("findmnt", "-no", "SOURCE", self.path)).name, "stat")
+        yield self.path
+        run("umount", self.path)
+        self.image.unlink()
+
+    def _writes(self):
+        """Return the sectors written so far, and the requests in flight."""
+        fields = self._statistics.read_text().split()
+        return int(fields[6]), int(fields[8])
+
+    def cut(self):
+        """Return the disk as a power cut would leave it, and the time of that cut. The programs carry on."""
+        copy = self.image.with_stem(str(next(_numbers)))
+        while True:
+            before, at = self._writes(), wall_ms()
+            run("cp", "--sparse=always", self.image, copy)
+            if before == self._writes() and not before[1]:
+                return LoopDisk(copy, self.kind), at
+
+    def commit_metadata(self):
+        """Sync another file, as any program may. ext4 then stores the lengths of all files, without their content."""
+        durable.replace(self.path / "another program", b".")
+
+
+def lucid(home, *words):
+    """Run a command in this process, and return its exit code and result."""
+    with redirect_stdout(io.TextIOWrapper(io.BytesIO(), write_through=True)) as output:
+        code = main(["--home", str(home), "--json", *map(str, words)])
+    return code, json.loads(output.buffer.getvalue().splitlines()[-1])
+
+
+def contents(directory):
+    files = (path for path in directory.rglob("*") if path.is_file() and path.name not in REBUILT)
+    return {str(path.relative_to(directory)): path.read_bytes() for path in files if path.stat().st_size}
+
+
+def cut_after_commands(directory, *commands):
+    """Return the files that each command loses if the power fails as soon as it has exited."""
+    losses = {}
+    with (disk := LoopDisk.create(directory)).mounted() as root:
+        durable.make_directory(root / "backup")
+        for command in commands:
+            if command == "unsynced":
+                (root / "canary").write_text("lost")
+            else:
+                assert lucid(root / "new" / "home", *command.format(disk=root).split())[0] == 0
+            with disk.cut()[0].mounted() as booted:
+                losses[command] = sorted({name for name, _ in contents(root).items() - contents(booted).items()})
+            run("sync", "--file-system", root)
+    return losses
+
+
+async def _record_and_cut(disk, cuts, chance):
+    home, options = disk.path / "home", chance.choice([[], ["--chunk-bytes", SMALL]])
+    await trio.run_process(python_command("node", "--home", home, "init", "--insecure-plaintext-keys"))
+    async with (
+        virtual_display(WIDTH, HEIGHT) as display,
+        card(display, "--busy", "0"),
+        child(["env", f"DISPLAY={display}", "xdotool", "key", "--repeat", "9999", "--delay", "120", "a"]),
+        child(python_command("node", "--home", home, "record", "--display", display, *options)),
+    ):
+        await awaited("the first frame", lambda: any(home.glob("journals/*/0-*.journal")))
+        started, copies = wall_ms(), []
+        for _ in range(cuts):
+            await trio.sleep(chance.uniform(0.1, 1.5))
+            if chance.random() < 0.7:
+                disk.commit_metadata()
+            copies.append((*disk.cut(), started))
+        return copies
+
+
+def _recover(disk, cut_at, started):
+    with disk.mounted() as root:
+        home, video = root / "home", root / "video.mp4"
+        assert lucid(home, "recover")[0] == 0
+        code, verdict = lucid(home, "verify", "last")
+        times = [started]
+        if lucid(home, "extract", "last", "--out", video)[0] == 0 and video.stat().st_size:
+            with av.open(video) as movie:
+                for frame in [*movie.decode(video=0)][-3:]:
+                    times.append(read_clock(frame.to_ndarray(format="gray").tobytes(), WIDTH, HEIGHT) or 0)
+        is_torn = any(home.glob("journals/*/*.damaged"))
+    return {
+        "verdict": [code, verdict["faults"], verdict["complete"]],
+        "lost_ms": cut_at - max(times),
+        "is_torn": is_torn,
+    }
+
+
+def cut_recordings(directory, kind, cuts):
+    """Cut the power while someone types, and return what is recovered after each cut."""
+    chance, results = random.Random(1), []
+    while left := int(cuts) - len(results):
+        with (disk := LoopDisk.create(directory, kind)).mounted():
+            copies = trio.run(_record_and_cut, disk, min(left, CUTS_PER_RECORDING), chance)
+        results += [_recover(*copy) for copy in copies]
+    return results
+
+
+def in_namespace(scenario, directory, *arguments):
+    """Run a scenario with mounts and processes that end with it, and return its result."""
+    command = python_command(__name__, scenario.__name__, directory, *arguments)
+    variables = os.environ | {"PATH": f"{os.environ['PATH']}:/usr/sbin"}
+    output = subprocess.check_output(
+        ["unshare", "--mount", "--pid", "--kill-child", "--mount-proc", *command], env=variables
+    )
+    return json.loads(output.splitlines()[-1])
+
+
+if __name__ == "__main__":
+    run("mount", "-t", "tmpfs", "images", sys.argv[2])
+    print(json.dumps(globals()[sys.argv[1]](Path(sys.argv[2]), *sys.argv[3:])))
