@@ -11,6 +11,7 @@ from node.backup_destinations.outcomes import load_backup_status
 from node.control.client import ask
 from node.exits import UsageError
 from node.home.data_directory import Home
+from node.home.settings_text import set_values
 from tests.system.homes import Homes, poll_until
 from tests.system.waiting import awaited
 
@@ -33,7 +34,7 @@ async def test_restart_applies_settings_and_falls_back() -> None:
             await awaited("a backup", lambda: load_backup_status(home.backups).made)
             await awaited("the alert", (folder / "alerts.jsonl").exists)
 
-            home.write_settings({"stripes": 9})
+            home.settings.write_text(set_values({"stripes": 9}, home.settings.read_text()))
             assert "network.stripes" in ask(home.path, "pending_settings")["invalid"]
             with pytest.raises(UsageError, match="stripes"):
                 ask(home.path, "restart")
