@@ -173,8 +173,8 @@ def test_options_that_undo_a_setting_of_the_file(files):
 @pytest.mark.parametrize(
     ("name", "options", "message"),
     [
-        ("agree-churn", {"rule": 0}, "rule must be from 1 to 3"),
-        ("poot-wash", {"rule": 0}, "rule must be from 1 to 3"),
+        ("agree-churn", {"rule": 4}, "rule must be from 1 to 3"),
+        ("poot-wash", {"rule": 4}, "rule must be from 1 to 3"),
         ("club-life", {"rules": 3, "rules_3_era": 2}, "rules_3_era applies only"),
         ("club-nights", {"voters": 6}, "voters is 6"),
     ],
