@@ -127,9 +127,10 @@ def environment() -> dict[str, str]:
     """Return the environment for tests.
 
     A test that forgets --home must not find the user's data directory. Bytecode caching must be on, because the tests
-    start Python thousands of times.
+    start Python thousands of times. Importing matplotlib would create a directory in the user's home.
     """
-    return {name: value for name, value in os.environ.items() if name not in {"LUCID_HOME", "PYTHONDONTWRITEBYTECODE"}}
+    kept = {name: value for name, value in os.environ.items() if name not in {"LUCID_HOME", "PYTHONDONTWRITEBYTECODE"}}
+    return kept | {"MPLCONFIGDIR": str(Path(sys.prefix, "matplotlib"))}
 
 
 def gate_options(directory: Path) -> list[str]:
