@@ -3,7 +3,6 @@
 import json
 import stat
 import textwrap
-import tomllib
 from argparse import ArgumentTypeError
 from collections.abc import Mapping
 from contextlib import suppress
@@ -36,6 +35,8 @@ def template() -> str:
 
 def edit_settings(file: Path, text: str, chosen: Mapping[str, int | str]) -> str:
     """Return a file's text with values set, once it is certain that nothing else changes. Raises UsageError."""
+    import tomllib  # every command imports this module, but not every command reads settings
+
     try:
         edited = set_values(chosen, text)
         wanted = value_parsers.settings(text)
@@ -77,6 +78,8 @@ def set_values(chosen: Mapping[str, int | str], text: str) -> str:
 
 def _uncommented(text: str, key: str) -> str:
     """Return TOML in which the template's lines for a setting are active, if that changes nothing else."""
+    import tomllib
+
     spec, table = SETTINGS[key], tomllib.loads(text)
     section = table.get(spec.section, {})
     if not isinstance(section, dict):

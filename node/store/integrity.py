@@ -50,10 +50,10 @@ def store_remedy(code: int | None, path: Path) -> str:
 
 
 def is_truncated(env: lmdb.Environment, path: Path) -> bool:
-    """Return whether the file lacks a page that the newest commit uses.
+    """Return whether the file is missing a page that the newest commit uses.
 
     LMDB does not write the pages that a commit both takes and frees, so a healthy file can end before its last page.
-    Only reading it tells the two apart, and the child that does so takes a lock, because the store may be in use.
+    A child process therefore reads a short file. It takes a lock, because the store may be in use.
     """
     return _missing_bytes(env, path) > 0 and not _is_read_by_child(path, _LOCKING)
 
