@@ -115,8 +115,10 @@ def _raw_text(name: bytes, text: bytes, start: int) -> bytes:
 
 def read_slots(data: memoryview) -> dict[str, bytes]:
     """Return the content of a page's slots by their IDs. Raises PackagingError."""
+    if len(data) > PAGE_BYTES:
+        raise PackagingError("the web page has more than 150 MB, which no proof page has: ask for the original file")
     text = page_text(data)
-    _ensure(len(data) <= PAGE_BYTES and text.count(EMBEDDED_MARK) == 1)  # earlier readers take the first one
+    _ensure(text.count(EMBEDDED_MARK) == 1)  # earlier readers take the first one
     holders = list[HtmlToken]()
     for token in tokens(text):
         identifier = token.attributes.get(b"id", b"")

@@ -319,17 +319,36 @@ def check_opening(opening: Record) -> None:
 
 
 def check_manifest(bundle: Bundle) -> None:
-    """Check 3, without the policy."""
+    """Check 3, without the policy and the incidents."""
     opening, manifest = bundle.opening, bundle.manifest
     require(manifest["closer"] == EPHEMERAL or not manifest["complete"], "only the recorder can complete a session")
     require(manifest["session"] == opening["session"], "the manifest is of another session")
     require(manifest["opening"] == bundle.digest("opening", opening), "the manifest names another opening")
     require(all(gap["stream"] in opening["streams"] for gap in manifest["gaps"]), "a gap is in no recorded stream")
-    for incident in manifest["incidents"]:
-        require(not incident["damaging"], f"the manifest reports damage: {incident['what']!r}")
     consent = encode([opening["session"], opening["policy"], opening["started"]])
     for participant in manifest["participants"]:
         bundle.verify("consent", consent, participant["signature"], participant["key"])
+
+
+def check_incidents(bundle: Bundle) -> None:
+    """The incidents of check 3. They come last, so that the verdict can say whether everything else holds."""
+    damage = [incident["what"] for incident in bundle.manifest["incidents"] if incident["damaging"]]
+    if not damage:
+        return
+    unreadable = (
+        "the header of the journal of [a-z]+/[0-9]+ was changed|the journal of [a-z]+/[0-9]+: record [0-9]+ "
+        "(?:does not authenticate|was changed; ([0-9]{1,12}) bytes are lost)"
+    )
+    losses = [loss for what in damage if (loss := re.fullmatch(unreadable, what))]
+    fault = f"the manifest reports damage: {damage[0]!r}"
+    require(len(losses) == len(damage), fault)
+    counted = sum(int(loss[1] or 0) for loss in losses)
+    amount = str(counted) if all(loss[1] for loss in losses) else f"More than {counted}" if counted else "Some"
+    raise NotValidError(
+        f"{fault}\nThe {'sealed data is' if bundle.present and not bundle.is_excerpt else 'signed records are'} "
+        f"unchanged. {amount} bytes were lost before sealing, by a power cut or a change, which the proof cannot tell "
+        f"apart.\n  signer   {bundle.opening['identity'].hex()}"
+    )
 
 
 def check_policy(bundle: Bundle) -> None:
@@ -987,7 +1006,9 @@ def check_records(bundle: Bundle) -> list[Record]:
         check_chunk(bundle, chunk)
     if "deletion.cbor" in bundle.files:
         check_deletion(bundle)
-    return check_handover(bundle) if "handover.cbor" in bundle.files else []
+    recipients = check_handover(bundle) if "handover.cbor" in bundle.files else []
+    check_incidents(bundle)
+    return recipients
 
 
 def check_file(file: IO[bytes] | Path, ask_passphrase: Callable[[], str], streams: list[IO[bytes]]) -> Result:

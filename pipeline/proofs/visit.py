@@ -41,7 +41,7 @@ def verify_visit(file: BinaryIO, progress: Callable[[int], None] = lambda _done:
     try:
         return verifier.run()
     except MalformedError as error:
-        return VisitVerdict(fault=Fault(f"byte {verifier.at}", str(error)))
+        return VisitVerdict(fault=Fault(f"byte {verifier.at}", str(error)), valid_start=verifier.valid_start)
 
 
 class _Boxes:
@@ -113,6 +113,7 @@ class _Verifier:
     def __init__(self, boxes: _Boxes) -> None:
         self.at = 0
         """The offset of the header, item or statement that is being checked."""
+        self.valid_start = 0
         self._boxes = boxes
         self._verdict = VisitVerdict()
         self._block = _Block()
@@ -202,6 +203,8 @@ class _Verifier:
             verdict.frames += block.frames
         self._count_receipts(statement)
         verdict.statement = statement
+        if self._is_header_signed:
+            self.valid_start = self._boxes.position
         self._block = _Block()
 
     def _check_sequence(self, statement: Delivery) -> None:

@@ -47,7 +47,7 @@ CHAT_LINE_BYTES: Final = 16 << 10
 
 @dataclass(slots=True)
 class VisitVerdict:
-    """The result of verifying a visit file. After a fault, all other fields are empty."""
+    """The result of verifying a visit file. After a fault, only `valid_start` is set beside it."""
 
     fault: Fault | None = None
     statement: Delivery | None = None
@@ -69,6 +69,8 @@ class VisitVerdict:
     """Signed items that are neither a frame nor a valid chat line."""
     other_receipts: int = 0
     """Countersigned receipts that are invalid, or are not for the video."""
+    valid_start: int = 0
+    """The length of the longest start of a faulty file that is a valid visit file, as a power cut leaves one."""
 
     @property
     def proven(self) -> tuple[str, ...]:

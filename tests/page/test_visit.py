@@ -25,6 +25,7 @@ from tests.page.build import PAGE
 from tests.page.in_browser import wait_for_result
 from tests.page.verifiers import call_page, changed_field
 from tests.pipeline.visits import GUEST, NETWORK, OWNER, STARTED, block, chat, encoded, joined, receipt, visit
+from tests.torn_writes import torn_ends
 from tests.vectors.stored import vector
 
 pytestmark = pytest.mark.component
@@ -216,6 +217,15 @@ def test_verify_command_checks_the_signer_and_quotes_chat(run: Run, tmp_path: Pa
     assert (code, "the end of the file is not signed" in text, "I agree" in text) == (1, True, False)
     assert run("play", file, "--out", tmp_path / "out.mp4")[0] == 1
     assert not (tmp_path / "out.mp4").exists()
+
+
+def test_printed_command_saves_the_signed_start_of_a_torn_file(run: Run, tmp_path: Path) -> None:
+    file, whole = tmp_path / "Ann's $visit.mp4", joined(visit())
+    for end in torn_ends(chat(9, "I agree"), stale=whole):
+        file.write_bytes(whole + end)
+        code, text = run("verify", file)
+        subprocess.run(["/bin/sh", "-c", text.splitlines()[-1]], check=True)
+        assert (code, Path(f"{file}.signed.mp4").read_bytes()) == (1, whole)
 
 
 def decoded(file: Path) -> list[str]:

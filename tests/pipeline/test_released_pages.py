@@ -151,6 +151,7 @@ def test_file_that_a_browser_could_read_differently_is_refused(verify, monkeypat
         assert (code, lines[0].startswith("NOT CHECKED")) == (1, True), number
     monkeypatch.setattr(html_page, "PAGE_BYTES", len(page))
     assert [verify("a.html", file)[0] for file in (page, page + b"\n")] == [0, 1]
+    assert "has more than 150 MB" in " ".join(verify("a.html", page + b"\n")[1])
 
 
 def test_saved_copy_of_a_released_page_is_explained(verify):

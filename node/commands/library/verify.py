@@ -37,6 +37,7 @@ from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE
 from pipeline.proofs.times import CLOCK_TOLERANCE_S, TimeVerdict
 from pipeline.proofs.timestamps import TimestampVerdict
+from pipeline.proofs.unsealed_loss import describe_unsealed_loss
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -232,6 +233,9 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         console.say(f"NOT VALID: {subject}{format_count(len(verdict.faults), 'fault')}")
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
+        if (loss := describe_unsealed_loss(verdict)) is not None:
+            console.say(loss)
+            _print_session(checks, console)
         return
     _print_objections(result, console)
     is_page_suspect = result.page is not None and not result.page.is_released

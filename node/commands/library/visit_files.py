@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 
 from node.proofs.verify import VerifyRequest, VisitVerification
-from node.text.console import Console, size
+from node.text.console import Console, shell_word, size
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.visit_verdict import ChatLine, VisitVerdict, format_utc
 
@@ -17,6 +17,10 @@ def print_visit_verdict(request: VerifyRequest, result: VisitVerification, conso
     elif verdict.fault is not None:
         console.say(f"NOT VALID: {request.name} is not a visit file, or it was changed, converted or cut off.")
         console.say(f"  {verdict.fault.part}: {verdict.fault.reason}")
+        if verdict.valid_start:
+            console.say(f"Its first {verdict.valid_start:,} bytes are signed and unchanged. To keep only those, run:")
+            name, copy = shell_word(request.name), shell_word(f"{request.name}.signed.mp4")
+            console.say(f"  head -c {verdict.valid_start} < {name} > {copy}")
     else:
         assert verdict.statement is not None
         failure = None if result.ok else "--require signer is not met"

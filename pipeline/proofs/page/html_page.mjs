@@ -67,8 +67,9 @@ function rawText(name, text, start) {
 
 /** Returns the base64 text in a page (a Blob). Throws PackagingError, also if a browser lost it in saving the page. */
 export async function embeddedText(data) {
+  if (data.size > PAGE_BYTES) throw new PackagingError("largePage")
   const text = await pageText(data)
-  ensure(data.size <= PAGE_BYTES && text.match(EMBEDDED_MARK)?.length === 1)
+  ensure(text.match(EMBEDDED_MARK)?.length === 1)
   const holders = []
   let hadBundle = false
   for (const tag of tags(text)) {

@@ -12,6 +12,7 @@ import { isPlayable } from "./watching.mjs"
 
 /** Further items of a list are folded away. */
 const ITEMS_MAX = 50
+const UNREADABLE_JOURNAL = /^(?:the header of the journal of [a-z]+\/\d+ was changed|the journal of [a-z]+\/\d+: record \d+ (?:does not authenticate|was changed; (\d{1,12}) bytes are lost))$/
 
 const paragraph = (text, className = "") => createElement("p", text, { className })
 const section = (title, ...content) => createElement("section", "", {}, createElement("h3", label(title)), ...content)
@@ -165,6 +166,15 @@ function technicalDetails({ handover, manifest }, found, isTrusted, everyone) {
   return folded(label("details"), table(rows), ...titledList("streamGaps", "plain", manifest.gaps.map(describeGap)), ...titledList("proven", "good", found.proven.map(translate)), ...titledList("notProven", "open", open))
 }
 
+/** Explains the faults of a bundle, by the rule of pipeline/proofs/unsealed_loss.py. */
+function whyNotValid({ withChunks }, found) {
+  const losses = found.faults.map(({ reason }) => UNREADABLE_JOURNAL.exec(reason))
+  if (!losses.every(Boolean)) return [paragraph(label("damagedWhy"))]
+  const counted = losses.reduce((sum, [, bytes]) => sum + Number(bytes ?? 0), 0)
+  const amount = losses.every(([, bytes]) => bytes) ? counted : label("lostMore", counted)
+  return [paragraph(label("lostUnsealed", withChunks, amount)), table(identifiers(found, []))]
+}
+
 function howToWatch(verdict, excerpt) {
   const action = excerpt ? "watchExcerpt" : verdict.sealedDisclosures ? "unlockExcerpt" : "watch"
   const href = action === "unlockExcerpt" ? "#passphrase" : "#watch"
@@ -186,7 +196,7 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
     return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
   }
   if (verdict.isNotBundle) return brief("open", "noProof", paragraph(label("notBundle")), ...source(file))
-  if (!found.valid) return brief("bad", "damaged", paragraph(label("damagedWhy")), ...source(file), ...faultList(found.faults))
+  if (!found.valid) return brief("bad", "damaged", ...whyNotValid(verdict, found), ...source(file), ...faultList(found.faults))
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
   const everyone = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
   numberGuests(everyone)
