@@ -20,6 +20,8 @@ from node.text.console import shell_word
 
 _SEGMENT: Final = re.compile(r"[0-9]{12,}\.jsonl")
 _LATEST: Final = re.compile(rb"([0-9]{1,18} [0-9a-f]{64}) ([0-9a-f]{64}) ([0-9a-f]{128})\n")
+_WHOLE_LINE: Final = re.compile(rb'\{"v":[^{\0]*\{[^\0]*"\}')
+"""A line that was written to its end. If it is no entry, it was changed afterwards."""
 _LATEST_DOMAIN: Final = "admin-log-latest"
 
 
@@ -77,16 +79,41 @@ class LogFiles:
         segments = self.segments()
         earlier = sum(int(segment.stem) <= first for segment in segments)
         for segment in segments[max(earlier - 1, 0) :]:
-            yield from _complete_lines(segment)
+            yield from self._read(segment, is_newest=segment == segments[-1])[0]
 
     def newest_first(self, last: int | None = None, containing: bytes = b"") -> Iterator[AdminEntry]:
         """Yield the entries from number `last` backwards, skipping damaged lines and those without `containing`."""
-        for segment in reversed(self.segments()):
+        segments = self.segments()
+        for segment in reversed(segments):
             if last is None or int(segment.stem) <= last:
-                for line in reversed(_complete_lines(segment)):
+                for line in reversed(self._read(segment, is_newest=segment == segments[-1])[0]):
                     entry = decode_entry(line) if containing in line else None
                     if entry is not None and (last is None or entry["seq"] <= last):
                         yield entry
+
+    def torn_bytes(self) -> int:
+        """Return the length of an end that is still being written, or that a crash has torn."""
+        return sum(self._read(segment, is_newest=True)[1] for segment in self.segments()[-1:])
+
+    def _read(self, segment: Path, *, is_newest: bool) -> tuple[list[bytes], int]:
+        """Return a segment's lines, and the length of its torn end.
+
+        A power cut can leave zeros or stale blocks in place of the last line, with line feeds and even old entries.
+        """
+        *lines, rest = segment.read_bytes().split(b"\n")
+        first = int(segment.stem)
+        if not is_newest or not lines or _number_of(lines[-1]) == first + len(lines) - 1:
+            return lines, len(rest)
+        numbers = [first - 1, *map(_number_of, lines)]
+        whole = numbers.index(max(numbers))
+        if whole == len(lines) or _WHOLE_LINE.fullmatch(lines[whole]) or self._newest_signed() > max(numbers):
+            return lines, len(rest)
+        return lines[:whole], len(b"\n".join([*lines[whole:], rest]))
+
+    def _newest_signed(self) -> int:
+        """Return the number of an entry that is known to have been synced."""
+        match = _LATEST.fullmatch(self.latest_file.read_bytes()) if self.latest_file.exists() else None
+        return 0 if match is None else int(match[1].split()[0])
 
     def last(self) -> AdminEntry | None:
         """Return the newest entry."""
@@ -123,9 +150,8 @@ class LogFiles:
         )
 
 
-def _complete_lines(segment: Path) -> list[bytes]:
-    """Return a segment's lines. What follows the last line feed is still being written, or was torn by a crash."""
-    return segment.read_bytes().split(b"\n")[:-1]
+def _number_of(line: bytes) -> int:
+    return LogPosition.of(decode_entry(line)).seq
 
 
 def _first_hash(folder: Path) -> bytes | None:

@@ -71,6 +71,11 @@ class AdminLog:
             self._unlogged += 1
             return None
 
+    def note_torn_write(self, file: str, size: int) -> None:
+        """Put on record that the reader of another appended file has dropped `size` unreadable bytes, if any."""
+        if size:
+            self.try_append(AdminEvent(NODE, NODE, "drop torn write", SUCCEEDED, {"file": file, "bytes": str(size)}))
+
     def sign(self) -> None:
         """Append a signature if the newest entry has none. Raises OSError."""
         assert self._identity is not None
@@ -102,12 +107,10 @@ class AdminLog:
 
     def _remove_torn_write(self) -> int:
         """Remove an incomplete last line, whose writer never reported success, and return its size."""
-        for segment in self._files.segments()[-1:]:
-            data = segment.read_bytes()
-            if torn := len(data) - data.rfind(b"\n") - 1:
-                os.truncate(segment, len(data) - torn)
-                return torn
-        return 0
+        if torn := self._files.torn_bytes():
+            segment = self._files.segments()[-1]
+            os.truncate(segment, segment.stat().st_size - torn)
+        return torn
 
     def _write(self, event: AdminEvent) -> LogPosition:
         entry = chain(event, wall_ms(), self._files.last(), self._identity)

@@ -11,7 +11,7 @@ from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError
 from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
-from node.sessions.recording.spool import has_spool, import_spool
+from node.sessions.recording.spool import has_spool, import_spool, unreadable_bytes
 from node.sessions.records import SessionRecords, StoreLedger, load_open
 from node.sessions.storage.orphans import (
     OrphanFile,
@@ -57,10 +57,16 @@ class SessionLibrary:
         return SessionStorage(self.chunks, StoreLedger(self.store, session), self.journals.ensure(session))
 
 
-async def import_spools(journals: Journals, store: Store) -> list[SessionId]:
+async def import_spools(journals: Journals, store: Store, log: AdminLog) -> list[SessionId]:
     """Import the records that recorders left in their spools, and return the affected sessions."""
     folders = [folder for folder in journals.directories() if not is_recording(folder) and has_spool(folder)]
-    return [session for folder in folders if (session := await import_spool(store, folder)) is not None]
+    sessions = []
+    for folder in folders:
+        dropped = unreadable_bytes(folder)
+        if (session := await import_spool(store, folder)) is not None:
+            sessions.append(session)
+            log.note_torn_write(f"the spool of {folder.name}", dropped)
+    return sessions
 
 
 async def close_one(library: SessionLibrary, kept: SessionRecords, now: Callable[[], Millis]) -> Manifest:

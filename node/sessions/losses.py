@@ -22,7 +22,7 @@ def _find_lost_journals(home: Home) -> Iterator[str]:
         for stream, index, file in () if is_recording(folder) else journal.find(folder):
             if not journal.has_header(file, stream, index):
                 yield (
-                    f"{file} is damaged, so the end of an interrupted session may be lost: "
+                    f"{file} was cut off or damaged, so the end of an interrupted session may be lost: "
                     "run `lucid-node recover`, which saves what can be read"
                 )
 

@@ -82,7 +82,9 @@ async def open_store(
     async with engine(home, stays=stays) as plain:
         if home.network.exists():
             await _doubt_unverified_votes(home, plain)
-        yield await BallastStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
+        store = await BallastStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
+        AdminLog(home.admin_log).note_torn_write("the redo log", store.torn_bytes)
+        yield store
 
 
 async def _doubt_unverified_votes(home: Home, store: Store) -> None:
@@ -119,7 +121,7 @@ async def open_for_writing(
     """
     async with open_store(home, stays=stays, on_full=on_full) as store:
         await summarise(store)
-        await import_spools(home.journals, store)
+        await import_spools(home.journals, store, AdminLog(home.admin_log, secrets.identity))
         chunks = chunks_of(home, quota_bytes=config.quota_gb * 1_000_000_000)
         chunks.hold(await held_files(store))
         if not any(is_recording(folder) for folder in home.journals.directories()):

@@ -77,6 +77,8 @@ class LoggedStore:
         self._live = 0
         self.restored = Counter[str]()
         """Changes to each table that were replayed when the store was opened."""
+        self.torn_bytes = 0
+        """The length of an unreadable end that was removed then."""
 
     @classmethod
     async def open(cls, store: Store, file: Path, tables: frozenset[str] = LOGGED) -> Self:
@@ -105,7 +107,7 @@ class LoggedStore:
             end = await self._replay(applied, resumable=True)
             if is_same_file and end < size:  # a torn entry would look like damage once others follow it
                 os.truncate(self._file, end)
-                size = end
+                self.torn_bytes, size = size - end, end
             await store.commit(self._bookmark(size))
             return
         # The store may have rows that are not in the file. An older copy of the same file has nothing new, and would

@@ -64,7 +64,7 @@ class OpenSessions:
     async def check(self) -> None:
         """Import spooled records, and close abandoned sessions."""
         async with self._checking:
-            for session in await import_spools(self._library.journals, self._library.store):
+            for session in await import_spools(self._library.journals, self._library.store, self._library.admin_log):
                 self.watch(session)
                 self._on_records(session)
             for session in [*self._open]:

@@ -1,14 +1,15 @@
 """The spool: records that a recorder could not pass to the store, queued beside its journals.
 
-    journals/SESSION/waiting      one record per line, in order: {"call": "keep_chunk", "record": HEX}
+    journals/SESSION/waiting      one record per line, in order: {"call": "keep_chunk", "record": HEX, "session": HEX}
 
 A daemon that is frozen, or owns the store but does not respond yet, therefore does not block recording. The recorder
 delivers the records as soon as it can (node/sessions/recording/recorder_api); if it has exited, the process that owns
-the store imports them. Storing a record twice has no effect. A line that a crash truncated was never acknowledged.
+the store imports them. Storing a record twice has no effect. A line that a crash tore was never acknowledged.
 """
 
 import json
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -74,18 +75,28 @@ def _read(kind: type[Record], record: bytes) -> Record:
 
 def read_spool(folder: Path) -> list[SpooledRecord]:
     """Return the records that a recorder queued in its journal directory because it could not store them."""
-    records = list[SpooledRecord]()
+    return [record for _, record in _lines(folder) if record is not None]
+
+
+def unreadable_bytes(folder: Path) -> int:
+    """Return how much of a spool `read_spool` leaves out."""
+    return sum(len(line) for line, record in _lines(folder) if record is None)
+
+
+def _lines(folder: Path) -> Iterator[tuple[bytes, SpooledRecord | None]]:
     with suppress(FileNotFoundError):
-        for line in (folder / NAME).read_bytes().splitlines():
-            with suppress(ValueError, KeyError, TypeError):
+        for line in (folder / NAME).read_bytes().splitlines(keepends=True):
+            record = None
+            with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):
                 fields = json.loads(line)
-                records.append(SpooledRecord(fields["call"], bytes.fromhex(fields["record"])))
-    return records
+                if fields.get("session", folder.name) == folder.name:  # a stale block can hold another spool's lines
+                    record = SpooledRecord(fields["call"], bytes.fromhex(fields["record"]))
+            yield line, record
 
 
 def append_to_spool(folder: Path, spooled: SpooledRecord) -> None:
     """Durably append a record to the spool. Raises OSError."""
-    line = json.dumps({"call": spooled.call, "record": spooled.record.hex()}).encode() + b"\n"
+    line = json.dumps({"call": spooled.call, "record": spooled.record.hex(), "session": folder.name}).encode() + b"\n"
     file = os.open(folder / NAME, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
     try:
         size = os.fstat(file).st_size

@@ -23,6 +23,7 @@ from node.admin_log.writer import AdminLog
 from node.exits import CheckFailedError, UsageError
 from node.runtime.log import EventLog
 from tests.system.waiting import within
+from tests.torn_writes import torn_ends
 
 KEY = KeyPair.from_seed(bytes(range(32)))
 OTHER_KEY = KeyPair.from_seed(bytes(32))
@@ -136,11 +137,19 @@ def test_a_home_rejects_a_lost_start_and_another_signer(tmp_path: Path, lines: l
 
 
 def test_a_torn_write_is_no_fault_and_is_noted(tmp_path: Path, lines: list[bytes]) -> None:
-    with LogFiles(tmp_path).segment_for(1).open("ab") as file:
-        file.write(lines[0][:70])
-    assert faults(tmp_path) == ()
-    assert AdminLog(tmp_path).append(event()) == 6
-    assert (faults(tmp_path), LogFiles(tmp_path).last()["details"]) == ((), {"torn_bytes": "70"})
+    for seq, end in enumerate(torn_ends(lines[0] + b"\n", stale=b"\n".join([*lines, b""])), 6):
+        with LogFiles(tmp_path).segment_for(1).open("ab") as file:
+            file.write(end)
+        assert faults(tmp_path) == ()
+        assert AdminLog(tmp_path).append(event()) == seq
+        assert (faults(tmp_path), LogFiles(tmp_path).last()["details"]) == ((), {"torn_bytes": str(len(end))})
+
+
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_a_damaged_last_entry_is_kept_as_a_fault(tmp_path: Path, lines: list[bytes], *, is_signed: bool) -> None:
+    rewrite(tmp_path, [*lines[:4], bytes(40)] if is_signed else [*lines, lines[2].replace(b"seq", b"sep")])
+    AdminLog(tmp_path).append(event())
+    assert any("is not an entry" in fault for fault in faults(tmp_path))
 
 
 def test_a_stuck_lock_times_out_and_the_loss_is_counted(

@@ -14,18 +14,21 @@ import trio
 
 from consensus.ids import SessionId
 from consensus.records import unpack
+from node.admin_log.files import LogFiles
+from node.admin_log.writer import AdminLog
 from node.control.client import DaemonUnresponsiveError, NoDaemonError
 from node.control.server import ControlServer
 from node.home.data_directory import Home
 from node.sessions import records
-from node.sessions.open_home import open_for_writing
+from node.sessions.library import import_spools
+from node.sessions.open_home import open_for_writing, open_store
 from node.sessions.recording import recorder_api as remote
 from node.sessions.recording.journal_lock import is_recording, recording_lock
 from node.sessions.recording.recorder_api import HomeLedger, RecorderApi
-from node.sessions.recording.spool import has_spool, import_spool, read_spool
+from node.sessions.recording.spool import SpooledRecord, append_to_spool, has_spool, import_spool, read_spool
 from node.sessions.recording.spool import store_record as keep_one
 from node.sessions.records import load_one
-from node.store import Put, Store
+from node.store import Put, Store, redofile
 from node.store.lmdb import LmdbStore
 from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
@@ -34,6 +37,7 @@ from pipeline.proofs.manifest import GAPS_MAX, GapNote, Signed, sign
 from pipeline.stream import Stream
 from tests.node.sessions.stored_sessions import gaps
 from tests.pipeline.sessions import Made, small
+from tests.torn_writes import torn_ends
 
 
 @asynccontextmanager
@@ -274,3 +278,33 @@ async def test_session_with_maximum_gaps_closes_through_the_daemon(tmp_path: Pat
     kept = await load_one(store, made.opening.session)
     assert kept is not None
     assert kept.manifest == manifest
+
+
+async def test_torn_end_of_a_spool_is_dropped_and_logged(tmp_path: Path) -> None:
+    made, home = small(), Home(tmp_path)
+    session, opening = made.opening.session, made.evidence().opening
+    append_to_spool(tmp_path, SpooledRecord("keep_head", b"of another session"))
+    other = (tmp_path / "waiting").read_bytes()
+    for end in torn_ends(other, stale=2 * other):
+        folder, store = home.journals.ensure(session), MemoryStore()
+        append_to_spool(folder, SpooledRecord("keep_opening", opening))
+        with (folder / "waiting").open("ab") as spool:
+            spool.write(end)
+        assert await import_spools(home.journals, store, AdminLog(home.admin_log)) == [session]
+        assert store.peek("sessions", (session,)) == opening
+        assert LogFiles(home.admin_log).last()["details"]["bytes"] == str(len(end))
+
+
+async def test_torn_end_of_the_redo_log_is_dropped_and_logged(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    async with open_store(home) as store:
+        await store.commit([Put("holds", (0,), b"held")])
+    entry = home.redo.read_bytes()[redofile.HEADER_BYTES :]
+    for number, end in enumerate(torn_ends(entry, stale=2 * redofile.encode_entry(b"older", [(b"key", None)])), 1):
+        with home.redo.open("ab") as log:
+            log.write(end)
+        async with open_store(home) as store:
+            assert store.count("holds") == number
+            await store.commit([Put("holds", (number,), b"held")])
+        assert not redofile.is_damaged(home.redo)
+        assert LogFiles(home.admin_log).last()["details"] == {"file": "the redo log", "bytes": str(len(end))}
