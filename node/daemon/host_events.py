@@ -10,6 +10,7 @@ from node.overlay.consensus.clocks import ClockOffset, ClockVerdict
 from node.overlay.feeds.logs import Outrun
 from node.overlay.machine import Rejected
 from node.overlay.peer import Blocked
+from node.overlay.replica_protocol.host_messages import Untimely
 from node.overlay.replicas.reclaim import ReplicaReclaimed
 
 
@@ -27,6 +28,7 @@ def subscribe(context: DaemonContext) -> None:
     host.on_fact(RecordRefused, lambda fact: log.debug("chain.refused", topic=fact.topic.value, reason=fact.reason))
     host.on_fact(PoolLeft, partial(_report_pool_left, context))
     host.on_fact(ReplicaReclaimed, partial(_report_reclaimed, context))
+    host.on_fact(Untimely, lambda fact: log.info("replica.refused", chunk=fact.chunk, reason="its seed is outdated"))
     host.on_fact(Silent, partial(_report_silence, context))
     host.on_fact(
         DoubleHeard,

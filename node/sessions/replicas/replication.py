@@ -154,6 +154,10 @@ class Replication:
         placement = self.placement(chunk)
         return None if placement is None or not placement.has_seed else placement
 
+    def fetchable_placement(self, chunk: Digest) -> Placement | None:
+        """Return a chunk's replication record if a storage node may hold it. A counted copy needs no seed."""
+        return self.placement(chunk) if self.copies(chunk) else self.seeded_placement(chunk)
+
     def copies(self, chunk: Digest) -> int:
         """Return the number of storage nodes that count for a chunk, at most the network's number of copies."""
         return min(self._inventory.terms.copies, self._inventory.copies(chunk) or 0)
@@ -254,6 +258,8 @@ class Replication:
         """Return a placement's slot and seed, a slot without a seed to restart the wait, or None to keep waiting."""
         chunk = placement.chunk
         now = self._slot()
+        if self._inventory.copies(chunk) and (accepted := self._inventory.deposit(chunk)) is not None:
+            return PlacementSeed(accepted.opened, accepted.seed)  # a node has taken the old deposit after all
         if self._is_postdated(placement):
             return PlacementSeed(now, NO_SEED)
         known = self._lots.committed(placement.session, chunk)
@@ -279,6 +285,10 @@ class Replication:
             return
         if not placement.has_seed:  # further refusals of the old deposit must not restart the wait for a seed
             self._undrawn.setdefault(chunk, 0)
+            return
+        refused = self._inventory.deposit(chunk)
+        if refused is not None and refused.opened < placement.opened:  # the new deposit has yet to replace it
+            self._host.submit(placement.order())
             return
         if slot <= placement.opened and not self._is_postdated(placement):
             return

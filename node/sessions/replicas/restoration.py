@@ -323,7 +323,7 @@ class Restoration:
         kept = await load_one(self._store, session)
         if kept is None:
             raise KeyError(session)
-        return {chunk.file: self._replication.seeded_placement(chunk.file) for chunk in kept.chunks}
+        return {chunk.file: self._replication.fetchable_placement(chunk.file) for chunk in kept.chunks}
 
     def _has_deletion(self, session: SessionId) -> bool:
         return self._store.peek(DELETIONS, (session,)) is not None

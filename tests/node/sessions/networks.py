@@ -58,12 +58,12 @@ class Network:
 
     @asynccontextmanager
     async def node(
-        self, secrets: Secrets, *, replicas_gb: int = 1, store: MemoryStore | None = None
+        self, secrets: Secrets, *, replicas_gb: int = 1, store: MemoryStore | None = None, disk: str = ""
     ) -> AsyncIterator[Daemon]:
-        """Run a node with these keys, on `store` or on an empty store."""
+        """Run a node with these keys, on `store` or on an empty store. Nodes with one `disk` share their files."""
         self.made += 1
-        home = Home(self.folder / str(self.made))
-        home.path.mkdir()
+        home = Home(self.folder / (disk or str(self.made)))
+        home.path.mkdir(exist_ok=True)
         store = store or MemoryStore()
         opened = OpenHome(home, Config(replicas_gb=replicas_gb), secrets, store, ChunkFiles(home.chunks))
         me = NodeId(secrets.identity.public)

@@ -10,18 +10,27 @@ import pytest
 import trio
 
 from consensus.ids import Digest, Millis, NodeId, SessionId
+from consensus.records import unpack
 from consensus.replicas.placement import REPLICAS, REVEALED
 from node.daemon.wiring import Daemon
 from node.overlay.replica_protocol.host_messages import Untimely
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.pointer import KIND
 from node.sessions.records import load_one, summarise
-from node.sessions.replicas.placement import DOSSIERS, stored_replication
+from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement, stored_replication
 from node.store import Put
 from node.testbed.doubles.memory_store import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
-from tests.node.sessions.networks import Network, RowSnapshot, record, restore_chunks, until
+from tests.node.sessions.networks import (
+    Network,
+    RowSnapshot,
+    network_with_storage_nodes,
+    record,
+    restore_chunks,
+    until,
+    wait_until_replicated,
+)
 from tests.node.store.memory_chunks import MemoryChunks
 from tests.pipeline.sessions import small
 
@@ -219,3 +228,42 @@ async def test_damaged_session_does_not_block_replication_of_others(tmp_path: Pa
         await until(lambda: copies(owner, [chunk.file for chunk in made.chunks]) == 3)
         assert owner.parts.failures == {}
         assert len(await owner.sessions.progress()) == 4
+
+
+REPLICATION_STATES = {
+    "sealed": lambda row: row.table == "manifests",
+    "without a seed": lambda row: row.table == PLACEMENTS,
+    "with a seed": lambda row: row.table == PLACEMENTS and unpack(Placement, row.value).has_seed,
+    "offered": lambda row: (row.table, row.key[:1]) == ("replicas", ("at",)),
+    "archive sealed": lambda row: (row.table, row.key[:1]) == ("catalog", ("edition",)),
+    "archive published": lambda row: row.table == DOSSIERS,
+}
+
+
+class StoppingStore(MemoryStore):
+    """Stops its node as soon as a state is stored."""
+
+    stop = None
+
+    async def commit(self, ops):
+        done = await super().commit(ops)
+        if self.stop and any(isinstance(row, Put) and self.stop[0](row) for row in ops):
+            self.stop[1].cancel()
+        return done
+
+
+async def test_replication_continues_after_a_restart_in_each_state(tmp_path: Path) -> None:
+    owner, made, store = Secrets.generate(), small(), StoppingStore()
+    async with network_with_storage_nodes(tmp_path) as (network, _):
+        for state, is_reached in REPLICATION_STATES.items():
+            with trio.CancelScope() as running:
+                store.stop = is_reached, running
+                async with network.node(owner, store=store, disk="owner") as node:
+                    if state == "sealed":
+                        await record(node, made)
+                    await until(lambda: False)
+        async with network.node(owner, store=store, disk="owner") as node:
+            await wait_until_replicated(node, 1)
+            for chunk in made.chunks:
+                node.opened.chunks.path(chunk.file).unlink()
+            assert await restore_chunks(node, made.opening.session) == len(made.chunks)

@@ -13,6 +13,7 @@ from consensus.ids import Digest, Millis, SessionId
 from consensus.records import pack
 from consensus.replicas.placement import REVEALED
 from consensus.replicas.storage import StoredChunk
+from consensus.replicas.terms import StorageTerms
 from node.overlay.replica_protocol.host_messages import Place, Untimely
 from node.sessions.replicas.placement import DOSSIERS, NO_SEED, Placement
 from node.sessions.replicas.replication import COMMIT_WAIT_SLOTS, Replication
@@ -62,8 +63,15 @@ class Scene:
         self.hear = hear
 
     # the inventory
-    def copies(self, chunk: Digest) -> None:
-        del chunk
+    terms = StorageTerms()
+    held: int | None = None
+    offered: Place | None = None
+
+    def copies(self, _chunk: Digest) -> int | None:
+        return self.held
+
+    def deposit(self, _chunk: Digest) -> Place | None:
+        return self.offered
 
     async def wait_for_backlog(self) -> None:
         await trio.lowlevel.checkpoint()
@@ -203,3 +211,27 @@ async def test_pending_placements_are_rechecked_every_slot(scene: Scene) -> None
                 await trio.sleep(0.01)
             nursery.cancel_scope.cancel()
     assert scene.submitted[0].seed == named(NOW + REVEALED)
+
+
+async def reopen_offered_chunk(scene: Scene) -> None:
+    await place_chunk(scene, 0)
+    await scene.advance(NOW + 9)
+    (scene.offered,) = scene.submitted
+    await scene.replication._reopen(CHUNK)
+
+
+async def test_old_deposit_that_is_accepted_after_all_can_be_fetched_and_is_kept(scene: Scene) -> None:
+    await reopen_offered_chunk(scene)
+    assert scene.replication.fetchable_placement(CHUNK) is None
+    scene.held = 2
+    assert scene.replication.fetchable_placement(CHUNK) == scene.placement
+    await scene.advance(NOW + 10)
+    assert scene.placement.order() == scene.offered
+
+
+async def test_late_refusal_of_the_old_deposit_offers_the_new_one(scene: Scene) -> None:
+    await reopen_offered_chunk(scene)
+    await scene.advance(NOW + 20)
+    reopened = scene.placement
+    await scene.replication._reopen(CHUNK)
+    assert (scene.placement, scene.submitted[1:]) == (reopened, [reopened.order()] * 2)
