@@ -19,6 +19,20 @@ SECTION = (ROOT / "docs/internals/architecture.md").read_text().split("### Priva
 PRIVATE_INTERFACES = [
     (library, re.findall(r"`(tests/.+?)`", row)) for library, row in re.findall(r"^\| `(.+?)` (.+)", SECTION, re.M)
 ]
+EDIT_INDEX = """
+import pathlib, sys
+from node.store.index import read
+bodies = []
+for label in ("old", "new"):
+    bodies.append(read([bytes(32)], bodies).label(bytes(32), label))
+pathlib.Path(sys.argv[1]).write_text(" ".join(body.hex() for body in bodies))
+"""
+READ_INDEX = """
+import pathlib, sys
+from node.store.index import read
+index = read([bytes(32)], map(bytes.fromhex, pathlib.Path(sys.argv[1]).read_text().split()))
+assert index.entry(bytes(32)).label == "new"
+"""
 LIBRARY_TESTS = (
     "tests/node/chain/test_receipts.py",
     "tests/node/chain/test_transactions.py",
@@ -78,6 +92,9 @@ def test_lowest_versions_work(tmp_path):
     packages = map(lowest, REQUIREMENTS.values())
     run(python, "-m", "pip", "install", "-q", "--no-compile", "--disable-pip-version-check", "-e", ROOT, *packages)
     run(python, "-c", IMPORT_EVERYTHING)
+    for writer, reader in ((python, sys.executable), (sys.executable, python)):
+        run(writer, "-c", EDIT_INDEX, tmp_path / "index")
+        run(reader, "-c", READ_INDEX, tmp_path / "index")
     (site_packages,) = tmp_path.glob("lib/*/site-packages")
     (site_packages / "test_tools.pth").write_text(sysconfig.get_path("purelib"))  # searched after the lowest versions
     tests = sorted({*LIBRARY_TESTS, *(test for _, tests in PRIVATE_INTERFACES for test in tests)})

@@ -17,6 +17,7 @@ from netsim.blocks import BLOCK_BYTES
 from netsim.engine.faults import Plan
 from netsim.forecast import estimates, report
 from netsim.forecast.description import NetworkDescription
+from netsim.forecast.description import load as load_description
 from netsim.forecast.estimates import lost_by_formula
 from netsim.forecast.groups import read
 from netsim.forecast.parts import WHOLE, Part, deviations, parts
@@ -249,3 +250,9 @@ def test_frequent_outages_are_simulated_only_until_there_are_enough_repairs() ->
     assert chunk_days() == chunk_days(availability=66, departure=1.8) == 9_000
     assert chunk_days(availability=66) < 1_000
     assert chunk_days(availability=66) * 5 * DAY_MS / lifetime_ms(20) >= REPAIRS_NEEDED
+
+
+def test_deeply_nested_description_is_not_toml(tmp_path: Path) -> None:
+    (tmp_path / "club.toml").write_text("nodes = " + "[" * 2000 + "]" * 2000)
+    with pytest.raises(UnknownScenarioError, match="is not TOML"):
+        load_description(tmp_path / "club.toml")
