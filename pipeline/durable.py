@@ -1,4 +1,4 @@
-"""Atomic, durable file creation and replacement.
+"""Atomic, durable creation, replacement, renaming and removal of files.
 
     new file:  unnamed or hidden in the target directory → written, synced → linked to a free name → directory synced
 
@@ -43,8 +43,7 @@ def make_directory(path: Path) -> None:
     missing = [directory for directory in (path, *path.parents) if not directory.exists()]
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for directory in missing:
-        with suppress(PermissionError):  # a directory that is writable but not readable
-            sync(directory.parent)
+        sync_name(directory)
 
 
 @contextmanager
@@ -82,8 +81,7 @@ def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path
     finally:
         if hidden is not None:
             hidden.unlink(missing_ok=True)
-    with suppress(PermissionError):  # a directory that is writable but not readable
-        sync(file.parent)
+    sync_name(file)
 
 
 def create(file: Path, data: bytes, mode: int = 0o600) -> None:
@@ -115,9 +113,40 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     sync(file.parent)
 
 
+def rename(source: Path, target: Path) -> None:
+    """Move a directory or a file whose content is on disk already, replacing any file at `target`. Raises OSError."""
+    source.replace(target)
+    for directory in dict.fromkeys((target.parent, source.parent)):
+        sync(directory)
+
+
+def remove(file: Path) -> None:
+    """Remove a file, if it exists, so that a power cut cannot bring it back. Raises OSError."""
+    with suppress(FileNotFoundError):
+        file.unlink()
+        sync_name(file)
+
+
+def touch(file: Path, mode: int = 0o600) -> None:
+    """Create an empty file, unless it exists. That needs no free block. Raises OSError."""
+    file.touch(mode)
+    sync_name(file)
+
+
+def write(file: Path, data: bytes) -> None:
+    """Write a result that is no secret, as `replace` does, with the permissions that the umask allows."""
+    replace(file, data, 0o666)
+
+
 def leftovers(file: Path) -> list[Path]:
     """Return the temporary files of interrupted calls of `replace`."""
     return list(file.parent.glob(f".{file.name}.*.tmp"))
+
+
+def sync_name(path: Path) -> None:
+    """Flush the directory entry of a file that was created or removed. Raises OSError."""
+    with suppress(PermissionError):  # a directory that is writable but not readable
+        sync(path.parent)
 
 
 def _open_unnamed(folder: Path, mode: int) -> tuple[int, Path | None]:

@@ -1,11 +1,13 @@
-"""House rules: one way to start, enter and talk to a Python process, hand over keys, back off and wait long."""
+"""House rules: one way to start, enter and talk to a Python process, hand over keys, back off, wait and write."""
 
 import re
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
 
 from tests.long_waits import long_waits
+from tests.plain_writes import EXCUSED, plain_writes
 
 ROOT = Path(__file__).parent.parent
 PROGRAMS = {"node/__main__.py", "netsim/__main__.py"}
@@ -57,6 +59,11 @@ RULES = {
         r"seal_vault\(replace\(.*None\), None\)|open_vault\((bytes\.fromhex|\w+\.read\(\))",
         {"node/wallet/child_keys.py"},
         ["seal_vault(replace(secrets, eras=None), None)", "open_vault(pipe.read(), None)"],
+    ),
+    "change config.toml with Home.write_settings or node.home.settings_text": (
+        r"settings\.write_(text|bytes)\(|\bsed .*config\.toml|durable\.\w+\([\w.]*\.settings\b",
+        set(),
+        ["home.settings.write_text(text)", "sed -i s/a/b/ config.toml", "durable.replace(home.settings, data)"],
     ),
     "stream a response with node.web.streaming, which closes its generator": (
         r"\bStreamingResponse\b",
@@ -145,3 +152,31 @@ def test_long_waits_count_a_suspension(sources):
     waits = long_waits(product)
     assert not waits - excused, "use node.runtime.calendar_waits, or give the reason in AWAKE_TIME"
     assert not excused - waits, "remove these from AWAKE_TIME"
+
+
+@pytest.mark.parametrize(
+    ("body", "is_plain"),
+    [
+        ("file.write_text(text)", True),
+        ("open(file, mode='ab')", True),
+        ("file.open('r+b')", True),
+        ("os.open(file, os.O_WRONLY | os.O_CREAT)", True),
+        ("run_sync(shutil.copy, file, other)", True),
+        ("file.replace(other)", True),
+        ("file.touch()", True),
+        ("file.open('rb')", False),
+        ("text.replace('a', 'w')", False),
+        ("durable.touch(file)", False),
+    ],
+)
+def test_plain_write_is_recognised(body, is_plain):
+    assert plain_writes({"a.py": f"def run():\n    {body}\n"}) == ({"a.py:run"} if is_plain else set())
+
+
+def test_writes_survive_a_power_cut(sources):
+    writes = plain_writes(sources)
+    excused = [pattern for patterns in EXCUSED.values() for pattern in patterns]
+    unexcused = [write for write in writes if not any(fnmatch(write, pattern) for pattern in excused)]
+    assert not unexcused, "use pipeline.durable, or give the reason in tests/plain_writes.py"
+    unused = [pattern for pattern in excused if not any(fnmatch(write, pattern) for write in writes)]
+    assert not unused, "remove these from tests/plain_writes.py"

@@ -28,6 +28,7 @@ from netsim.engine.nodes import Life, Records
 from netsim.engine.world import World
 from node.files.input_files import read_input
 from node.overlay import machine
+from pipeline import durable
 
 VERSION: Final = 1
 TAPE_BYTES_MAX: Final = 1 << 30
@@ -157,7 +158,7 @@ def write(path: Path, tape: Tape) -> None:
         "digest": tape.digest,
         "lives": [[node_id, [_pack_life(life) for life in lives]] for node_id, lives in tape.lives],
     }
-    path.write_bytes(json.dumps(header, ensure_ascii=False).encode() + b"\n" + encode(body))
+    durable.write(path, json.dumps(header, ensure_ascii=False).encode() + b"\n" + encode(body))
 
 
 def read(path: Path, orders: Sequence[type] = ()) -> Tape:

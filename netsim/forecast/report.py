@@ -16,6 +16,7 @@ from netsim.results.lines import SummaryTable, lines_of
 from netsim.results.page import NAME, TESTNET, document, render_list, render_table, render_testnet, text
 from netsim.results.verdict import UNPROVEN, describe_affected, sum_affected
 from netsim.scenario_kinds import KINDS
+from pipeline import durable
 
 FILE: Final = "what-if.json"
 LABELS: Final[Mapping[str, str]] = {
@@ -165,9 +166,9 @@ def format_number(value: float) -> str:
 def write(folder: Path, forecast: Mapping[str, Any], html: str) -> Path:
     """Write the JSON file and the HTML page. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
-    (folder / FILE).write_text(json.dumps(forecast, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
+    durable.write(folder / FILE, json.dumps(forecast, indent=1, ensure_ascii=False).encode() + b"\n")
     path = folder / NAME
-    path.write_text(html, encoding="utf-8")
+    durable.write(path, html.encode())
     return path
 
 

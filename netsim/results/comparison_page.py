@@ -23,6 +23,7 @@ from netsim.results.page import (
 )
 from netsim.results.verdict import describe_evidence
 from netsim.scenario_kinds import KINDS
+from pipeline import durable
 
 
 def page(
@@ -74,7 +75,7 @@ def write(
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / NAME
     figures = [_figures(run if run.is_dir() else run.parent) for run in runs]
-    path.write_text(page(sides, figures, summary, all_of), encoding="utf-8")
+    durable.write(path, page(sides, figures, summary, all_of).encode())
     return path
 
 

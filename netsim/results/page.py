@@ -24,6 +24,7 @@ from netsim.results.metrics import Metric
 from netsim.results.run import capitalise
 from netsim.results.verdict import HELD, INCONCLUSIVE, NOT_JUDGED, describe_evidence, verdict_of
 from netsim.scenario_kinds import KINDS
+from pipeline import durable
 
 NAME: Final = "report.html"
 TESTNET: Final = "to create this network"
@@ -126,7 +127,7 @@ def document(title: str, parts: Sequence[str]) -> str:
 def write(out: Path, numbers: Mapping[str, Any], seen: Mapping[str, Any] | None = None) -> Path:
     """Write report.html to a run's directory, using the charts found there. Raise OSError if writing fails."""
     path = out / NAME
-    path.write_text(page(numbers, read(out), seen), encoding="utf-8")
+    durable.write(path, page(numbers, read(out), seen).encode())
     return path
 
 

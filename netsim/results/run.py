@@ -1,6 +1,7 @@
 """A run's metadata and its output directory: result.json, CSV tables, charts (SVG, optionally PNG) and report.md."""
 
 import csv
+import io
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from netsim.results.chart import Figure, svg
 from netsim.results.lines import SummaryItem
 from netsim.results.verdict import PHRASES, describe_evidence, verdict_of
 from node.text.spreadsheets import defuse_formulas
+from pipeline import durable
 
 RESULT: Final = "result.json"
 
@@ -78,7 +80,7 @@ class Report(Protocol):
 def write(folder: Path, report: Report, stage: Any, run: Run, numbers: Mapping[str, Any]) -> None:
     """Write a run's output directory. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
-    (folder / RESULT).write_bytes(to_json(numbers))
+    durable.write(folder / RESULT, to_json(numbers))
     for name, rows in report.tables(stage).items():
         table(folder / name, rows)
     text = report.markdown(numbers, run, write_charts(folder, report.figures(stage)))
@@ -86,7 +88,7 @@ def write(folder: Path, report: Report, stage: Any, run: Run, numbers: Mapping[s
     spec = numbers["network_spec"]
     create = f"To create a network with these parameters:\n\n    {numbers['network_create']}"
     testnet = "\n\n".join(map(capitalise, (*describe_network(spec), create, *describe_voters(spec)))) + "\n"
-    (folder / "report.md").write_text(f"{text}\nEvidence:\n\n{evidence}\n{testnet}", encoding="utf-8")
+    durable.write(folder / "report.md", f"{text}\nEvidence:\n\n{evidence}\n{testnet}".encode())
 
 
 def to_json(numbers: Mapping[str, Any]) -> bytes:
@@ -97,20 +99,21 @@ def to_json(numbers: Mapping[str, Any]) -> bytes:
 def write_charts(folder: Path, figures: Sequence[Figure]) -> list[str]:
     """Write charts to a directory and return their names. Raise OSError if writing fails."""
     for figure in figures:
-        (folder / f"{figure.name}.svg").write_text(svg(figure), encoding="utf-8")
+        durable.write(folder / f"{figure.name}.svg", svg(figure).encode())
     png.draw(folder, figures)
     return [figure.name for figure in figures]
 
 
 def table(path: Path, rows: Sequence[Mapping[str, Any]]) -> None:
     """Write rows as CSV with their keys as the header. Without rows, the file is empty."""
-    with path.open("w", newline="", encoding="utf-8") as out:
+    with io.StringIO(newline="") as out:
         if rows:
             names = [*rows[0]]
             lines: list[Sequence[Any]] = [names, *([row.get(name) for name in names] for row in rows)]
             csv.writer(out).writerows(
                 [defuse_formulas(cell) if isinstance(cell, str) else cell for cell in line] for line in lines
             )
+        durable.write(path, out.getvalue().encode())
 
 
 def capitalise(sentence: str) -> str:

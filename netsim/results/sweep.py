@@ -27,6 +27,7 @@ from netsim.results.verdict import (
     worst,
 )
 from netsim.scenarios import format_option, parse_option
+from pipeline import durable
 
 FILE: Final = "sweep.json"
 TABLE: Final = "sweep.csv"
@@ -255,7 +256,7 @@ def figures(numbers: Mapping[str, Any]) -> list[Figure]:
 def write(out: Path, numbers: Mapping[str, Any]) -> None:
     """Write a sweep's results, table, charts and HTML page. Raise OSError if writing fails."""
     points = numbers["points"]
-    (out / FILE).write_bytes(to_json(numbers))
+    durable.write(out / FILE, to_json(numbers))
     table(
         out / TABLE,
         [
@@ -280,4 +281,4 @@ def write(out: Path, numbers: Mapping[str, Any]) -> None:
         f"<p>Reports of the individual values: {links}.</p>",
         page.render_testnet([*_create_commands(numbers), *(f"# {line}" for line in _admissions(numbers))]),
     ]
-    (out / page.NAME).write_text(page.document(_title(numbers), parts), encoding="utf-8")
+    durable.write(out / page.NAME, page.document(_title(numbers), parts).encode())

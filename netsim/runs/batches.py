@@ -15,6 +15,7 @@ from netsim.runs.executor import TaskFailure, Workers
 from netsim.runs.reading import load_scenario
 from netsim.runs.single import seed_task
 from netsim.runs.tasks import Task, read_receipt, run_tasks
+from pipeline import durable
 
 
 def run_batches(args: argparse.Namespace, points: Sequence[Mapping[str, float]], out: Path | None) -> list[Batch]:
@@ -70,7 +71,7 @@ def summarize_batch(played: Batch, out: Path | None) -> dict[str, Any] | None:
             (out / batch.FILE).unlink(missing_ok=True)
             (out / page.NAME).unlink(missing_ok=True)
         else:
-            (out / batch.FILE).write_bytes(to_json(numbers))
+            durable.write(out / batch.FILE, to_json(numbers))
             page.write(out, numbers)
     return numbers
 

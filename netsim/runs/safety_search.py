@@ -15,6 +15,7 @@ from netsim.results.live import RunProgress
 from netsim.runs.executor import TaskFailure, TaskValue, Workers, run_all
 from netsim.scenario_kinds import build
 from node.text.console import Console
+from pipeline import durable
 
 BLOCK_CLUBS: Final = 10
 """The clubs of one process. A single club takes about as long as starting the process."""
@@ -76,7 +77,7 @@ def _save(tape: tuple[str, bytes] | None, out: Path | None) -> str:
     if tape is None or out is None:
         return ""
     name, contents = tape
-    (out / name).write_bytes(contents)
+    durable.write(out / name, contents)
     return f". To reproduce: lucid-netsim replay {out / name}"
 
 

@@ -18,6 +18,7 @@ from netsim.results.run import RESULT, to_json
 from netsim.runs.child import code_version
 from netsim.runs.executor import TaskFailure, TaskValue, Workers, run_all
 from node.text.console import Console
+from pipeline import durable
 
 RECEIPT: Final = "receipt.json"
 TaskOutcome: TypeAlias = dict[str, Any] | TaskFailure | None
@@ -114,5 +115,5 @@ def _store(task: Task, outcome: TaskValue) -> dict[str, Any]:
         for path in [path for path in out.iterdir() if path.name in earlier]:
             path.unlink()
     for name, data in files.items():
-        (out / name).write_bytes(data)
+        durable.write(out / name, data)
     return dict(json.loads(encoded))

@@ -207,10 +207,9 @@ def editing(home: Home) -> Iterator[AccessEditor]:
 def set_mark(path: Path, *, is_set: bool) -> None:
     """Create or remove an empty file durably. Raises OSError."""
     if is_set:
-        path.touch(0o600)
+        durable.touch(path)
     else:
-        path.unlink(missing_ok=True)
-    durable.sync(path.parent)
+        durable.remove(path)
 
 
 def revocation_mark(home: Home, device: AccessDevice) -> Path:

@@ -314,7 +314,7 @@ def uninstall() -> bool:
         else:
             service.run("systemctl", "disable", "--now", path.name)
     for path in (*units, SEALED, POLKIT_RULE, NEEDRESTART):
-        path.unlink(missing_ok=True)
+        durable.remove(path)
     if units:
         service.run("systemctl", "daemon-reload")
     return bool(units)

@@ -123,8 +123,10 @@ def write_seed(seed: Seed, package: Path, target: Path) -> None:
                 copy_into(target, [staging / name, *(staging / file for file in files)])
             return
         target.mkdir(exist_ok=True)
+        durable.sync_name(target)
         with suppress(shutil.SameFileError):  # the package is already there
-            shutil.copyfile(package, target / name)
+            shutil.copyfile(package, target / name)  # in place, because a card may have no room for two
+        durable.sync(target / name)
         for other_name, text in files.items():
             durable.replace(target / other_name, text.encode(), 0o644)
     except OSError as error:
@@ -161,6 +163,7 @@ def copy_into(image: Path, files: Sequence[Path]) -> None:
     )
     if done.returncode:
         raise UnavailableError(f"cannot write to {image}: {' '.join(done.stderr.split())}")
+    durable.sync(image)
 
 
 def derive_wifi_key(wifi: str, passphrase: str) -> str:

@@ -89,7 +89,7 @@ def remove_entry(share: Path) -> list[Path]:
     gone = [share / name for name in (ENTRY, SHARE_ENTRY, ICON) if (share / name).exists()]
     for file in gone:
         try:
-            file.unlink()
+            durable.remove(file)
         except OSError as error:
             raise UnavailableError(f"{file} cannot be removed: {reason(error)}") from error
         with suppress(OSError):  # the directory contains other programs' files
@@ -109,7 +109,7 @@ def install_autostart(file: Path, names: str, command: Sequence[str]) -> None:
 def remove_autostart(file: Path) -> None:
     """Remove an autostart entry, if it exists. Raises UnavailableError."""
     with explain_os_errors(f"{file} cannot be removed"):
-        file.unlink(missing_ok=True)
+        durable.remove(file)
 
 
 def autostart_command(file: Path) -> str | None:

@@ -134,9 +134,9 @@ def uninstall() -> None:
     """Remove the rules and their unit, if they are installed."""
     if UNIT.exists():
         service.run("systemctl", "disable", "--now", FIREWALL)
-        UNIT.unlink()
+        durable.remove(UNIT)
         service.run("systemctl", "daemon-reload")
-    RULES.unlink(missing_ok=True)
+    durable.remove(RULES)
 
 
 def check_loaded(home: Home) -> Iterator[Finding]:

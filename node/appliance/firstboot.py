@@ -84,12 +84,20 @@ if [ ! -e {home}/vault ]; then
     (umask 077 && head -c 20 /dev/urandom | base32 >{passphrase})
     sync
 fi
-if [ ! -e {home}/vault ] || [ ! -s {home}/version ]; then
+if [ ! -e {home}/vault ] || {{ [ -e {home}/node-id ] && [ ! -s {home}/node-id ]; }}; then
     lucid-node init --home {home} --passphrase-file {passphrase}{join}{quota}
 fi
 # An installed service has the permissions for the tor that was chosen then.
-[ -e {parent}/served ] ||
-    sed -i 's|^# mode = "managed"|mode = "system"|; s|^# control = ""|control = "/run/tor/control"|' {home}/config.toml
+[ -e {parent}/served ] || /usr/lib/lucid-node/bin/python -I - {home} <<'END'
+import os, sys
+from pathlib import Path
+from node.home.data_directory import Home
+home = Home(Path(sys.argv[1]))
+os.setgid(home.path.stat().st_gid)
+os.setuid(home.path.stat().st_uid)
+if home.is_unset("mode"):
+    home.write_settings(dict(tor_mode="system", tor_control="/run/tor/control"))
+END
 place=$card
 [ -w "$place" ] || place={progress}  # the seed is on a CD image
 name=$(sha256sum <{passphrase} | cut -c 1-8)

@@ -17,7 +17,7 @@ import os
 import shutil
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
@@ -165,8 +165,7 @@ class Versions:
         made = link.with_name(f".{link.name}.new")
         made.unlink(missing_ok=True)
         made.symlink_to(f"versions/{version}")
-        os.replace(made, link)
-        durable.sync(self.path)
+        durable.rename(made, link)
 
     def install(self, version: str, wheels: Sequence[Path]) -> None:
         """Install a version next to the others, atomically. Raises UsageError or UnavailableError."""
@@ -184,8 +183,7 @@ class Versions:
             compile_below(made / "lib", made, final, python)
             os.sync()  # it must be complete on disk before it gets its final name
             shutil.rmtree(final, ignore_errors=True)
-            made.rename(final)
-            durable.sync(self._all)
+            durable.rename(made, final)
         except OSError as error:
             shutil.rmtree(made, ignore_errors=True)
             raise UnavailableError(f"cannot install {version} in {self.path}: {reason(error)}") from error
@@ -195,6 +193,8 @@ class Versions:
         needed = {*self.state().proven[:KEPT], self.running}
         for folder in self._all.iterdir():
             if folder.name not in needed and not _is_in_use(folder):
+                with suppress(OSError):  # first, so that a half-removed version does not count as installed
+                    durable.remove(folder / "bin" / "python")
                 shutil.rmtree(folder, ignore_errors=True)
 
     @contextmanager

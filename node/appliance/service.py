@@ -14,7 +14,7 @@ import consensus
 from node.appliance.granted_paths import awaited_folders, backup_locations, grant_for, read_files, written_folders
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, is_hidden, unit
-from node.exits import UnavailableError, UsageError
+from node.exits import UnavailableError, UsageError, explain_os_errors
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.settings import Config
@@ -224,9 +224,9 @@ def uninstall() -> bool:
     there = UNIT.exists()
     if there:
         run("systemctl", "disable", "--now", NAME)
-    UNIT.unlink(missing_ok=True)
-    UNIT.with_name(CLOCK).unlink(missing_ok=True)
-    SEALED.unlink(missing_ok=True)
+    durable.remove(UNIT)
+    durable.remove(UNIT.with_name(CLOCK))
+    durable.remove(SEALED)
     if there:
         run("systemctl", "daemon-reload")
     return there
@@ -263,4 +263,9 @@ def run(*command: str, typed: bytes = b"") -> str:
     if done.returncode:
         last = (done.stderr or done.stdout).decode(errors="replace").strip().splitlines()[-1:]
         raise UnavailableError(f"`{shlex.join(command)}` failed: {' '.join(last) or done.returncode}")
+    if command[:2] in (("systemctl", "enable"), ("systemctl", "disable")):
+        with explain_os_errors(f"cannot write to {UNIT.parent}"):
+            for links in UNIT.parent.glob("*.wants"):  # systemd does not sync what starts a unit at boot
+                durable.sync(links)
+                durable.sync_name(links)
     return done.stdout.decode()

@@ -27,6 +27,7 @@ from node.network_spec import calls
 from node.network_spec.storage_exclusion import has_share, is_excluded, is_marker, next_marker, next_share_marker
 from node.overlay.consensus.agreement import Endorsed
 from node.overlay.feeds.advert import LEAVING
+from pipeline import durable
 
 _STATES: Final = ("sent", "included", "decided")
 _REFUSALS: Final = {
@@ -243,7 +244,7 @@ class VoterApi:
             self._context.host.submit(Endorsed(tuple(rows)))
             self._context.log.warning("chain.resumed", reason="the operator ended the wait for lost blocks")
         else:
-            self._context.opened.home.trusted_block.unlink(missing_ok=True)  # the operator trusts this branch instead
+            durable.remove(self._context.opened.home.trusted_block)  # the operator trusts this branch instead
             signatory.trusts_branch = True
             self._context.log.warning("chain.resumed", reason="the operator ended the wait after a restore")
         return {}

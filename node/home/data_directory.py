@@ -315,8 +315,12 @@ class Home:
 
     def is_half_created(self) -> bool:
         """Return whether only the keys survived a power cut after `init`, which up to 0.6.0 synced nothing else."""
-        files = (self.version, self.node_id)
-        return os.path.exists(self.vault) and all(os.path.isfile(file) and not file.stat().st_size for file in files)
+        try:
+            version, node_id = self.version.read_bytes(), self.node_id.read_bytes()
+        except OSError:
+            return False
+        # The version is there if another cut interrupted the completion.
+        return os.path.exists(self.vault) and not node_id and version in (b"", b"%d\n" % HOME_VERSION)
 
     def keys_since(self) -> int:
         """Return the time before which this node's keys may have been used in another data directory.

@@ -69,7 +69,7 @@ class PeerNames:
                 self._folder.mkdir(mode=0o700, exist_ok=True)
                 durable.replace(self._folder / node, f"{name}\n".encode())
             else:
-                (self._folder / node).unlink(missing_ok=True)
+                durable.remove(self._folder / node)
         return name
 
 

@@ -50,6 +50,7 @@ from node.sessions.read_home import open_for_reading
 from node.store import Put, StoreBusyError
 from node.store.chainrows import open_rows, read_rows
 from node.text.console import format_time
+from pipeline import durable
 
 ACCOUNTS_BYTES = 1 << 20
 """The approximate size of one section of accounts."""
@@ -257,7 +258,7 @@ async def _store(home: Home, terms: NetworkTerms, reader: CheckpointReader) -> b
             )
         reader.store_accounts(home)
         for file in (home.accepted_checkpoint, home.trusted_block):  # the operator's choice overrides both
-            file.unlink(missing_ok=True)
+            durable.remove(file)
         await store_rows(store, offered.state.height, offered.rows)
     return True
 

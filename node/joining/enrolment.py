@@ -19,6 +19,7 @@ from node.network_spec.membership import carrier_of, former_network_file, joined
 from node.network_spec.network_file import NetworkTerms, newer
 from node.network_spec.stage_revisions import check_keeps_stages
 from node.network_spec.storage_terms import explain_storage
+from pipeline import durable
 from pipeline.proofs.manifest import Signed
 
 FINISH_MOVE: Final = "start the node, or run the same `lucid-node network move` again"
@@ -96,14 +97,14 @@ def describe_joining(terms: NetworkTerms, offered_gb: int) -> list[str]:
 def enrol(home: Home, terms: NetworkTerms, text: str, *, provisional: bool = False) -> None:
     """Store a network file after `check_can_join` has passed. Raises UsageError or UnavailableError."""
     held = joined_network(home) if home.provisional.exists() else None
+    if provisional:
+        durable.touch(home.provisional)  # first, so that a power cut cannot make the membership final
     if held is None or not newer(held, terms):
         if held is not None and held.network == terms.network:
             check_keeps_stages(held, terms, "this file")
         save_network_file(home, text, first=held is None)
-    if provisional:
-        home.provisional.touch()
-    else:
-        home.provisional.unlink(missing_ok=True)
+    if not provisional:
+        durable.remove(home.provisional)
 
 
 def remember_invitation(home: Home, network: FetchedNetwork) -> None:

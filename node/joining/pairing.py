@@ -24,6 +24,7 @@ from node.text.ordinary_text import is_ordinary_line, normalise_text
 from node.text.value_parsers import decode_message
 from node.wallet import pairing
 from node.wallet.vault import Secrets
+from pipeline import durable
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Signed
 
@@ -91,7 +92,7 @@ class OpenedOffer:
     def discard(self) -> None:
         """Delete the offer's file, so that no second device uses it. Raises OSError."""
         if self.file is not None:
-            self.file.unlink()
+            durable.remove(self.file)
 
 
 def read_offer(source: str, device_name: str | None, ask_code: Callable[[], str]) -> OpenedOffer:

@@ -222,9 +222,7 @@ def _rename(source: Path, target: Path) -> None:
         if not folder.exists():
             folder.mkdir(mode=0o700)
             durable.sync(folder.parent)
-    source.replace(target)
-    durable.sync(target.parent)
-    durable.sync(source.parent)
+    durable.rename(source, target)
 
 
 def _empty(folder: Path) -> None:

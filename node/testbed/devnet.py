@@ -298,11 +298,7 @@ def _network(
     server = Home(folder / "0")
     now = wall_ms()
     if carrier is Carrier.LOOPBACK:
-        settings = server.settings
-        listen = f'listen = "127.0.0.1:{free_port()}"'
-        settings.write_text(
-            settings.read_text(encoding="utf-8").replace('# listen = "127.0.0.1:0"', listen), encoding="utf-8"
-        )
+        server.write_settings({"listen": f"127.0.0.1:{free_port()}"})
     genesis = Genesis(
         "devnet",
         Mode.DEVNET,

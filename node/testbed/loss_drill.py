@@ -20,6 +20,7 @@ from node.health.calls import STATUS
 from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.devnet import POLL_S, Devnet, run_daemon
 from node.text.console import Console, size
+from pipeline import durable
 
 SAMPLE_BYTES: Final = 30_000_000
 """Random bytes stand in for encoded video, since neither compresses."""
@@ -49,19 +50,18 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, object
     done("replicated_s", f"Each chunk is replicated on {copies} other nodes.")
 
     phrase = folder / "phrase"
-    phrase.touch(0o600)
-    phrase.write_text(secrets.token_hex(16) + "\n", encoding="utf-8")
+    durable.replace(phrase, f"{secrets.token_hex(16)}\n".encode())
     keys = ("--passphrase-file", str(phrase))
     await _run_command(home, "keys", "export", "--out", str(folder / "keys"), *keys)
     kept = {name: (home / name).read_bytes() for name in KEPT if (home / name).exists()}
     lost.running.signal(signal.SIGKILL)
     await lost.running.wait()
-    home.rename(folder / f"lost-{made['session'][:12]}")  # it may hold earlier recordings that no other node has
+    durable.rename(home, folder / f"lost-{made['session'][:12]}")  # it may hold recordings that no other node has
     done("lost_s", f"Killed {home.name} and removed its disk; only its exported keys remain.")
 
     await _run_command(home, "keys", "import", str(folder / "keys"), *keys)
     for name, data in kept.items():
-        (home / name).write_bytes(data)
+        durable.write(home / name, data)
     async with run_daemon(lost.home, *keys):
         await _until(home, "sessions")
         done("found_s", "A new machine with these keys has found the session's records.")

@@ -124,10 +124,7 @@ class Payday:
             nodes = (
                 f"{lite.url},solidity={lite.solidity_url},jsonrpc={lite.jsonrpc_url} {provider.url},key-file={KEY_FILE}"
             )
-            home.settings.write_text(
-                home.settings.read_text(encoding="utf-8").replace('# nodes = ""', f'nodes = "{nodes}"'),
-                encoding="utf-8",
-            )
+            home.write_settings({"tron_nodes": nodes})
 
     async def report_load(self) -> None:
         """Print how many requests each TRON node has received."""

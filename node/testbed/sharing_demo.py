@@ -92,9 +92,7 @@ async def _visit_by_link(root: Path, opens_browser: bool, console: Console) -> i
 async def _visit_unattended(root: Path, opens_browser: bool, console: Console) -> int:
     owner, alerts = root / "owner", root / "owner" / "alerts.jsonl"
     async with _over_tor(root, opens_browser, console) as open_link:
-        Home(owner).settings.write_text(
-            f"[alerts]\ndesktop = false\nfile = {json.dumps(str(alerts))}\n", encoding="utf-8"
-        )
+        Home(owner).write_settings({"alerts_desktop": False, "alerts_file": str(alerts)})
         key = (
             ()
             if _has_firefox(opens_browser)

@@ -84,10 +84,9 @@ def update_passphrase(home: Home, phrase: bytes) -> None:
 def forget_passphrase(home: Home) -> None:
     """Stop unlocking the vault with the keyring. Blocks. Raises UnavailableError."""
     with explain_os_errors(f"{home.keyring} cannot be removed"):
-        try:
-            home.keyring.unlink()
-        except FileNotFoundError:
+        if not home.keyring.exists():
             return
+        durable.remove(home.keyring)
     from node.wallet.secret_service import delete_secrets
 
     with suppress(UnavailableError):  # the key that stays in a locked keyring has nothing left to decrypt

@@ -53,7 +53,7 @@ def creating_home(
 def complete_home(home: Home, secrets: Secrets, settings: Mapping[str, int]) -> None:
     """Write the files that a half-created directory has lost. `secrets` are those of its vault."""
     home.write_first_files({**INITIAL_SETTINGS, **settings})
-    _write_node_id(home, secrets)
+    _write_node_id(home, secrets)  # last, because an empty one marks the directory as half-created
 
 
 def _write_node_id(home: Home, secrets: Secrets) -> None:

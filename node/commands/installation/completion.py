@@ -68,7 +68,7 @@ def remove(share: Path | None = None) -> list[Path]:
     gone = [path for path in _paths(share).values() if path.exists()]
     for path in gone:
         try:
-            path.unlink()
+            durable.remove(path)
         except OSError as error:
             raise UnavailableError(f"{path} cannot be removed: {error.strerror}") from error
         for folder in list(path.parents)[:2]:

@@ -43,7 +43,7 @@ def remove(share: Path) -> list[Path]:
     pages = sorted([*directory.glob("lucid-node.1"), *directory.glob("lucid-node-*.1")])
     for page in pages:
         try:
-            page.unlink()
+            durable.remove(page)
         except OSError as error:
             raise UnavailableError(f"{page} cannot be removed: {reason(error)}") from error
     if pages:

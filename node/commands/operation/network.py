@@ -77,6 +77,11 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     )
     network = create_network(home, identity, request)
     out = Path(args.out or f"{args.name}.network")
+    if os.path.isfile(out) and not args.no_join and not home.network.exists():
+        raise UsageError(
+            f"{out} already exists: choose another name; nothing was changed. If this command wrote it and was "
+            f"interrupted, finish with `lucid-node network join {shell_word(out)}`"
+        )
     with output(out, mode=0o644) as file:
         file.write(network.text.encode())
     console.say(f"Wrote {out}, the network file. Auditors need it to verify this network's proofs.")

@@ -32,6 +32,7 @@ from node.wallet.keyring import forget_passphrase
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
 from node.wallet.tpm import seal_and_verify
 from node.wallet.vault import Secrets, is_vault
+from pipeline import durable
 from pipeline.proofs.fingerprint import fingerprint
 
 
@@ -218,7 +219,7 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
         if args.keyring:
             forget_passphrase(home)
         else:
-            home.tpm.unlink(missing_ok=True)
+            durable.remove(home.tpm)
         if home.tpm.exists() or home.keyring.exists():
             console.say(
                 f"The vault can now be unlocked with its passphrase or the {'TPM' if args.keyring else 'keyring'}."

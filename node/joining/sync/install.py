@@ -22,6 +22,7 @@ from node.home.data_directory import Home
 from node.runtime.log import EventLog
 from node.store import Delete, Put, Store
 from node.text.console import size
+from pipeline import durable
 from pipeline.child import Child, child
 from pipeline.child_messages import ChildFailure, exit_failure
 from pipeline.programs import python_command
@@ -127,7 +128,7 @@ async def install_fetched(
         await store_rows(store, height, [Keep(table, (key,), value) for table, key, value in rows])
         log.info("checkpoint.installed", height=height)
         clear_failure(home.path, INSTALLATION)
-        home.accepted_checkpoint.replace(home.offered_checkpoint)  # this node cannot serve the blocks before it
+        durable.rename(home.accepted_checkpoint, home.offered_checkpoint)  # this node cannot serve the blocks before it
     elif output.code == WorkerOutcome.FAILED:  # a file that has become invalid is only fetched again
         report_failure(home.path, INSTALLATION, f"a fetched checkpoint cannot be installed: {output.error}")
         await trio.to_thread.run_sync(_keep_as_download, home)

@@ -135,7 +135,7 @@ def mark_paid(folder: Path, is_paid: Callable[[int, Address], bool]) -> set[int]
     for path, file in RECEIVED_BATCH.read_all(folder):
         paid = [is_paid(file.batch.month, one.account) for one in file.batch.payments if is_ready(one)]
         if paid and all(paid) and not path.with_suffix(PAID).exists():
-            path.with_suffix(PAID).touch(0o600)
+            durable.touch(path.with_suffix(PAID))
             periods.add(file.batch.month)
     return periods
 

@@ -48,8 +48,7 @@ def replace_payrolls(folder: Path, files: Mapping[str, bytes], outdated: Sequenc
     draft.mkdir(mode=0o700)
     for name, data in files.items():
         durable.create(draft / name, data)
-    draft.rename(folder / _DECIDED)
-    durable.sync(folder)
+    durable.rename(draft, folder / _DECIDED)
     finish_replacement(folder)
     for batch in outdated:
         batch.unlink(missing_ok=True)
@@ -61,6 +60,5 @@ def finish_replacement(folder: Path) -> None:
     decided = folder / _DECIDED
     if decided.is_dir():
         for file in sorted(decided.iterdir()):
-            file.replace(folder / file.name)
-        durable.sync(folder)
+            durable.rename(file, folder / file.name)
         decided.rmdir()

@@ -129,8 +129,6 @@ def _move_aside(folder: Path, entries: list[Path], now: Millis) -> None:
     if not entries:
         return
     target = folder / OUTDATED / str(now)
-    target.mkdir(mode=0o700, parents=True, exist_ok=True)
+    durable.make_directory(target)
     for entry in entries:
-        entry.rename(target / entry.name)
-    for changed in (target, target.parent, folder):
-        durable.sync(changed)
+        durable.rename(entry, target / entry.name)

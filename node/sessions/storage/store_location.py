@@ -162,7 +162,7 @@ def _use(home: Home, url: str, password_file: str) -> None:
     home.write_settings(
         {"store_at": url, **({"store_password_file": os.path.abspath(password_file)} if password_file else {})}
     )
-    home.moving.unlink(missing_ok=True)
+    durable.remove(home.moving)
 
 
 async def move_to(home: Home, url: str, password_file: str, progress: RowProgress) -> int:
@@ -248,7 +248,7 @@ async def move_back(home: Home, progress: RowProgress = ignore_progress, *, from
             async with cluster(move.url, move.password_file) as rows:
                 await trio.to_thread.run_sync(rows.mark_released, marked, store.commits())
         await store.write_raw({STORE_ID: None, COMPARED: None})
-    home.moving.unlink(missing_ok=True)
+    durable.remove(home.moving)
     return "" if move is None else move.url
 
 
@@ -272,7 +272,7 @@ async def adopt(home: Home, url: str, password_file: str, progress: RowProgress 
             raise incomplete(rows.title, missing, "restore the database first; nothing was changed")
         aside = await _set_aside(home, store)
         taken = await trio.to_thread.run_sync(rows.adopt, head.store)
-        home.redo.unlink(missing_ok=True)  # it would undo what the other machine has changed; its rows are in `aside`
+        durable.remove(home.redo)  # it would undo what the other machine has changed; its rows are in `aside`
         await store.write_raw({STORE_ID: taken, SEQUENCE: UNKNOWN_COMMITS.to_bytes(8, "big")})
         _use(home, url, password_file)
     async with _open_and_compare(home, progress):
@@ -323,7 +323,7 @@ async def drop(home: Home, url: str, password_file: str, *, force: bool = False)
         await trio.to_thread.run_sync(rows.prepare_drop, head)
         await trio.to_thread.run_sync(rows.drop)
     if is_abandoned:
-        home.moving.unlink(missing_ok=True)
+        durable.remove(home.moving)
 
 
 async def _is_redundant(home: Home, rows: "MongoRows", head: "MongoHead | None", *, is_copy: bool) -> bool:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 
 import trio
 
@@ -33,6 +34,7 @@ from node.tor.transport import parse_multiaddr
 from node.transport.command_tor import open_command_tor
 from node.wallet.reconnect_phrase import new_phrase, pair
 from node.wallet.vault import Secrets
+from pipeline import durable
 from pipeline.clock import wall_ms
 
 
@@ -198,6 +200,7 @@ class _Guest:
             finally:
                 if is_kept := file.tell() > 0:
                     os.fsync(descriptor)
+                    durable.sync_name(Path(name))
                 else:
                     os.unlink(name)
                 self.observer.on_saved(name, is_kept=is_kept)

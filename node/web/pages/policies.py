@@ -190,7 +190,7 @@ async def create(ask: DaemonClientDep, sent: Form) -> Response:
 @router.post("/remove", dependencies=[needs(Scope.OPERATE), logs("remove")])
 async def remove(ask: DaemonClientDep, sent: Form) -> Response:
     """Remove a policy file. Sessions that used it keep a copy in their records."""
-    (await ask.run_in_thread(policy_path, sent["name"])).unlink(missing_ok=True)
+    durable.remove(await ask.run_in_thread(policy_path, sent["name"]))
     return see_other("/policies")
 
 

@@ -38,7 +38,7 @@ def store_token(file: Path, token: str) -> None:
         file.parent.mkdir(mode=0o700, exist_ok=True)
         durable.replace(file, token.encode(), 0o600)
     else:
-        file.unlink(missing_ok=True)
+        durable.remove(file)
 
 
 async def is_forgotten(bus: Bus, token: str) -> bool:

@@ -60,6 +60,9 @@ class Machine:
         for name in ("apt-get", "curl", "dpkg", "gpg", "id", "lucid-node", "sync", "systemctl", *DESKTOP):
             (root / "bin" / name).write_text(STAND_IN.format(root=root, python=shlex.quote(sys.executable)))
             (root / "bin" / name).chmod(0o755)
+        (python := root / "usr/lib/lucid-node/bin/python").parent.mkdir(parents=True)
+        python.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} "$@"\n')
+        python.chmod(0o755)
         self.insert(seed)
 
     def insert(self, seed: Path) -> None:
@@ -96,10 +99,13 @@ def machine(required_options: dict[str, str], typed: Typed, tmp_path: Path) -> M
     return Machine(tmp_path / "pi", tmp_path / "seed")
 
 
-def test_directory_that_a_power_cut_left_half_created_is_completed(machine: Machine) -> None:
+@pytest.mark.parametrize(
+    "lost", [("version", "config.toml", "node-id", "since"), ("node-id",)], ids=["init of 0.6.0", "its completion"]
+)
+def test_directory_that_a_power_cut_left_half_created_is_completed(lost: tuple[str, ...], machine: Machine) -> None:
     assert machine.boot(failing="keys export")[0] == 100
     before = {name: (machine.home / name).read_bytes() for name in ("vault", "version", "node-id")}
-    for name in ("version", "config.toml", "node-id", "since"):  # what `init` of 0.6.0 did not sync
+    for name in lost:
         (machine.home / name).write_bytes(b"")
     assert machine.is_waiting()
     assert {name: (machine.home / name).read_bytes() for name in before} == before

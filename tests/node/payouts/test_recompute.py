@@ -125,11 +125,11 @@ def test_signed_batch_must_expire_first(shell: Shell, versions: Any) -> None:
     assert ([*inbox.iterdir()], len([*inbox.parent.glob("replaced/1/*.batch")])) == ([], 2)
 
 
-@pytest.mark.parametrize(("step", "calls", "outcome"), [("rename", 0, 0), ("replace", 0, 1), ("replace", 1, 1)])
+@pytest.mark.parametrize(("calls", "outcome"), [(0, 0), (1, 1), (2, 1)])
 def test_crash_leaves_all_old_or_all_new_payrolls(
-    shell: Shell, versions: Any, monkeypatch: pytest.MonkeyPatch, step: str, calls: int, outcome: int
+    shell: Shell, versions: Any, monkeypatch: pytest.MonkeyPatch, calls: int, outcome: int
 ) -> None:
-    real, left = getattr(Path, step), iter(range(calls))
+    real, left = Path.replace, iter(range(calls))
 
     def crashing(path: Path, target: Path) -> Any:
         if next(left, None) is None:
@@ -137,7 +137,7 @@ def test_crash_leaves_all_old_or_all_new_payrolls(
         return real(path, target)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Path, step, crashing)
+        patch.setattr(Path, "replace", crashing)
         with pytest.raises(UnavailableError, match="power cut"):
             shell.run("payroll", "recompute", "1", "--yes")
     assert shell.run("payroll", "show", "2")[0] == 0
