@@ -17,6 +17,7 @@ from zipfile import ZipFile
 
 from node.appliance.release_info import Wheelhouse, current_platform, platform_of
 from node.exits import UnavailableError, UsageError
+from pipeline import durable
 from pipeline.programs import python_command
 
 GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
@@ -72,7 +73,9 @@ def own_wheel(checkout: Path, into: Path) -> Path:
         if reason := _pip("wheel", "--no-deps", "--no-build-isolation", "-w", staging, str(checkout)):
             raise UnavailableError(f"cannot build Lucid's wheel: {reason}")
         built = next(Path(staging).glob("*.whl"))
-        wheel = built.replace(into / built.name)
+        wheel = into / built.name
+        durable.sync(built)
+        durable.rename(built, wheel)
     for old in set(into.glob("lucid_node-*.whl")) - {wheel}:
         old.unlink(missing_ok=True)
     return wheel
@@ -83,7 +86,7 @@ def extract_page(wheel: Path, name: str, file: Path) -> Path:
     with ZipFile(wheel) as archive:
         if name not in archive.namelist():
             raise UnavailableError(f"{wheel.name} does not contain {name}: restore it in the checkout")
-        file.write_bytes(archive.read(name))
+        durable.write(file, archive.read(name))
     return file
 
 

@@ -136,7 +136,8 @@ class UpdateControl:
     def _updater(self, health_check: ProgramCheck) -> "NodeUpdater":
         from node.updates.updater import NodeUpdater
 
-        return NodeUpdater(self._home, self._versions, health_check, self._socks(), self._node_id)
+        updater = NodeUpdater(self._home, self._versions, health_check, self._socks(), self._node_id)
+        return replace(updater, run_at_boot=systemd_units.run_at_boot) if can_manage_units() else updater
 
     def _socks(self) -> Endpoint | None:
         is_local = self._versions.state().source.startswith("/")

@@ -19,6 +19,7 @@ from node.appliance.venv import make_environment, reuse_bytecode
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import debian_maintainer
 from node.updates import build
+from pipeline import durable
 from pipeline.system_packages import packages_with_need
 
 FOLDER: Final = Path("/usr/lib/lucid-node")
@@ -164,11 +165,14 @@ def package(
         for script, text in (("preinst", _FIRST), ("postinst", _AFTER), ("prerm", _BEFORE)):
             (about / script).write_text(text.format_map(words), encoding="utf-8")
             (about / script).chmod(0o755)
+        staged = Path(name) / target.name
         # xz would take minutes and save little, and Debian's policy does not allow zstd.
-        command = ["dpkg-deb", "--root-owner-group", "-Zgzip", "-z4", "--build", str(root), str(target)]
+        command = ["dpkg-deb", "--root-owner-group", "-Zgzip", "-z4", "--build", str(root), str(staged)]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise UnavailableError(f"dpkg-deb could not build {target.name}: {' '.join(done.stderr.split())}")
+        if done.returncode:
+            raise UnavailableError(f"dpkg-deb could not build {target.name}: {' '.join(done.stderr.split())}")
+        durable.sync(staged)
+        durable.rename(staged, target)
     return target
 
 

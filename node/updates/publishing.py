@@ -11,11 +11,11 @@ from typing import Final
 from securesystemslib.signer import CryptoSigner
 
 from node.appliance.release_info import Release, RolloutStage, platform_of
-from node.exits import UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import UnavailableError, UsageError, explain_os_errors
 from node.updates import build, debian
 from node.updates.tuf_client import ReleaseSource
 from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
-from node.wallet.vault import Secrets, seal_vault
+from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 from pipeline.clock import wall_ms
 
@@ -25,19 +25,31 @@ ONLINE: Final = "online"
 
 
 def create_repository(folder: ReleaseRepository, keys: Path, phrase: bytes) -> int:
-    """Generate signing keys in `keys`, create a repository signed by them, and return their number."""
+    """Generate signing keys in `keys`, create a repository signed by them, and return their number.
+
+    An interrupted call is completed with the keys that it has written. Raises CommandError.
+    """
     names = [*(f"{role}-{number + 1}" for role, (count, _) in KEYS.items() for number in range(count)), ONLINE]
-    generated = {name: Secrets.generate() for name in names}
-    folder.create(
-        {role: [public(generated[name].identity.public) for name in names if name.startswith(role)] for role in KEYS},
-        public(generated[ONLINE].identity.public),
-    )
-    try:
-        keys.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for name, secrets in generated.items():
-            durable.create(keys / f"{name}.key", seal_vault(secrets, phrase))
-    except OSError as error:
-        raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
+    files = {name: keys / f"{name}.key" for name in names}
+    with explain_os_errors(f"{keys} cannot be written"):
+        written = {name: file for name, file in files.items() if file.exists()}
+        folder.refuse_if_created()
+        if written and not folder.is_begun:
+            raise UnavailableError(f"{min(written.values())} exists already: choose another directory for the keys")
+        generated = {
+            name: open_vault(written[name].read_bytes(), phrase) if name in written else Secrets.generate()
+            for name in names
+        }
+        folder.create(
+            {
+                role: [public(generated[name].identity.public) for name in names if name.startswith(role)]
+                for role in KEYS
+            },
+            public(generated[ONLINE].identity.public),
+        )
+        durable.make_directory(keys)
+        for name in sorted(files.keys() - written.keys()):
+            durable.create(files[name], seal_vault(generated[name], phrase))
     folder.sign([signer(secrets.identity_seed) for secrets in generated.values()])
     return len(generated)
 
@@ -120,7 +132,9 @@ def build_unsigned(python: str, machine: str, into: Path, man_pages: Mapping[str
         if shutil.which("dpkg-deb") is None:
             return [build.own_wheel(checkout, into)]
         package = debian.built(checkout, python, machine, into, man_pages)
-        return [package, Path(shutil.copy(next(build.wheel_cache(checkout).glob("lucid_node-*.whl")), into))]
+        wheel = next(build.wheel_cache(checkout).glob("lucid_node-*.whl"))
+        durable.write(into / wheel.name, wheel.read_bytes())
+        return [package, into / wheel.name]
 
 
 def withdraw_release(folder: ReleaseRepository, version: str) -> None:

@@ -77,7 +77,7 @@ def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
 def _try_version(versions: Versions, node: CheckedNode, version: str, *, is_first: bool) -> str:
     """Run the node with a version; return an empty string if it is healthy, else the reason."""
     if is_first:
-        versions.offline.unlink(missing_ok=True)
+        durable.remove(versions.offline)
     versions.point(versions.current, version)
     try:
         node.restart()

@@ -56,7 +56,7 @@ def update_status(home: Home, versions: Versions) -> UpdateStatus:
         "running": running or None,
         "newest": state.newest or None,
         "is_newest": bool(running) and running == state.newest,
-        "turn": state.turn,
+        "turn": None if state.newest in state.bad else state.turn,
         "looked": state.looked or None,
         "trouble": trouble or None,
         "waits": state.waits or None,

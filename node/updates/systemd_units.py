@@ -16,6 +16,7 @@ from node.appliance.unit import Reach, network, quote_value
 from node.exits import UnavailableError, reason
 from node.home.data_directory import Home
 from node.net.endpoints import Endpoint
+from node.runtime.log import EventLog
 from pipeline import durable
 
 NAME: Final = "lucid-update"
@@ -105,13 +106,34 @@ def install(texts: Mapping[str, str]) -> None:
     service.run("systemctl", "enable", "--now", f"{NAME}.timer", f"{NAME}.path")
 
 
+def run_at_boot(is_needed: bool) -> None:
+    """Set whether the next boot starts the updater together with its timer, instead of minutes later.
+
+    The updater may not write its units, which an earlier release may have installed, so systemd makes the link.
+    """
+    timer, updater = f"{NAME}.timer", f"{NAME}.service"
+    link = UNITS / f"{timer}.wants" / updater
+    if not (UNITS / timer).exists() or link.is_symlink() == is_needed:
+        return
+    try:
+        if is_needed:
+            service.run("systemctl", "add-wants", timer, updater)
+            durable.sync_name(link)
+            durable.sync_name(link.parent)
+        else:
+            service.run("systemctl", "disable", updater)
+    except (UnavailableError, OSError) as error:  # the timer still starts it, so the update can go ahead
+        EventLog().warning("update.boot_start", reason=str(error))
+
+
 def uninstall() -> None:
     """Stop and remove the units, if they are installed."""
     if not (UNITS / f"{NAME}.timer").exists():
         return
+    run_at_boot(is_needed=False)
     service.run("systemctl", "disable", "--now", f"{NAME}.timer", f"{NAME}.path")
     for kind in ("service", "timer", "path"):
-        (UNITS / f"{NAME}.{kind}").unlink(missing_ok=True)
+        durable.remove(UNITS / f"{NAME}.{kind}")
     service.run("systemctl", "daemon-reload")
 
 

@@ -25,6 +25,7 @@ from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.net.endpoints import Endpoint
 from node.tor.http import HttpClient, HttpError
 from node.tor.onion import BadOnionError, parse_onion
+from pipeline import durable
 
 Result = TypeVar("Result")
 PIECE: Final = 1 << 16
@@ -155,7 +156,15 @@ class ReleaseSource:
 
         Raises CheckFailedError if verification fails, and UnavailableError if the source is unreachable.
         """
-        return self._translate_errors(lambda: unpack(Releases, self._file(LISTED).read_bytes()).releases)
+        return self._translate_errors(self._read_releases)
+
+    def _read_releases(self) -> tuple[Release, ...]:
+        listed = self._file(LISTED)
+        # python-tuf does not sync its metadata, without which an older list of releases would be accepted.
+        files = list(self._wheels.parent.rglob("*.json"))
+        for path in (*files, *{file.parent for file in files}):
+            durable.sync(path)
+        return unpack(Releases, listed.read_bytes()).releases
 
     def wheels(
         self, names: Sequence[str], progress: Callable[[int, int], None] = lambda _done, _all: None

@@ -56,16 +56,34 @@ class ReleaseRepository:
         self._targets = folder / "targets"
         self._staged = folder / "staged"
 
+    @property
+    def is_begun(self) -> bool:
+        """Whether the creation of the repository has at least started."""
+        return self._metadata.exists()
+
+    def refuse_if_created(self) -> None:
+        """Raise UsageError unless the repository is absent, or its creation was interrupted."""
+        if (self._metadata / "timestamp.json").exists() or any(self._targets.glob("*.whl")):
+            raise self._exists_error()
+
+    def _exists_error(self) -> UsageError:
+        return UsageError(f"{self.path} is already a release repository; nothing was changed")
+
     def create(self, people: Mapping[str, Sequence[SSlibKey]], online: SSlibKey) -> None:
         """Create the repository, and stage its first root and an empty list of releases.
 
         Raises UsageError or UnavailableError.
         """
-        if self._metadata.exists():
-            raise UsageError(f"{self.path} is already a release repository; nothing was changed")
+        self.refuse_if_created()
+        if (published := self._newest(Root.type)) is not None:
+            if online.keyid not in published.signed.keys:
+                raise self._exists_error()
+            return  # only signatures are missing
         try:
             for folder in (self._metadata, self._targets, self._staged):
-                folder.mkdir(parents=True)
+                folder.mkdir(parents=True, exist_ok=True)
+                durable.sync_name(folder)
+            durable.sync_name(self.path)
         except OSError as error:
             raise UnavailableError(f"cannot create {error.filename}: {reason(error)}") from error
         root = Root(version=1, expires=self._until(Root.type))
@@ -180,7 +198,7 @@ class ReleaseRepository:
         durable.replace(self._staged / f"{role}.json", made.to_bytes(_SERIALIZER), 0o644)
         if not any(_count_missing(made, root, role) for root in judges):
             durable.replace(self._metadata / f"{made.signed.version}.{role}.json", made.to_bytes(_SERIALIZER), 0o644)
-            (self._staged / f"{role}.json").unlink()
+            durable.remove(self._staged / f"{role}.json")
             if (
                 role == Root.type
                 and (listed := self._newest(Targets.type))

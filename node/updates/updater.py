@@ -72,6 +72,8 @@ class NodeUpdater:
     """The SOCKS endpoint of the node's tor."""
     name: Callable[[], bytes]
     """Returns the node ID; empty while it is unknown."""
+    run_at_boot: Callable[[bool], None] = lambda _is_needed: None
+    """Sets whether the updater runs at the next boot, which may start a version that crashes."""
 
     def check(self, now: Millis) -> tuple[Release, ...]:
         """Check for releases and record the result. Raises CommandError, which is also recorded."""
@@ -88,6 +90,7 @@ class NodeUpdater:
         try:
             self._run(now, progress)
         finally:
+            self.run_at_boot(self.versions.state().trial is not None)
             for switch in reversed(_since(self.versions.state().history, known)):
                 queue_alert(self.home, _alert(switch))
         return self.versions.running != before
@@ -107,6 +110,7 @@ class NodeUpdater:
                         replace(state, waits=waits, waits_since=min(state.waits_since or now, now))
                     )
                     return
+                self.run_at_boot(True)
                 switch(self.versions, self.node, wanted.version, wanted.number, now)
                 self._forget(releases)
             elif wish.pinned and all(

@@ -15,10 +15,13 @@ from typing import Any
 import pytest
 
 from node.appliance.firewall import rules
+from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME, Reach
 from node.control.client import ask
 from node.exits import CommandError
+from node.home.data_directory import Home
 from node.tor.onion import onion_of
+from node.updates import systemd_units
 from tests.system.booted import USER, SystemdContainer, booted
 from tests.system.homes import typed_here
 
@@ -333,3 +336,28 @@ def test_health_check_ignores_earlier_crashes_and_queued_start(
     machine.run("touch", "/run/good")
     assert machine.run(sys.executable, "-P", "-c", _SWITCHED) == "well\n"
     machine.lucid("service", "uninstall")
+
+
+def test_sandboxed_updater_has_itself_started_with_its_timer(machine: SystemdContainer) -> None:
+    """A stand-in for the updater leaves a switch unfinished in its first run, and settles it in its second."""
+    root, folder = Path(f"/proc/{machine.pid}/root"), Path("/var/lib/updater")
+    program, runs = root / "var/lib/updater/proven/bin/lucid-node", root / "var/lib/updater/runs"
+    program.parent.mkdir(parents=True)
+    program.write_text(
+        f"#!{sys.executable}\n"
+        "from node.updates.systemd_units import run_at_boot\n"
+        f"with open('{folder}/runs', 'a') as runs:\n"
+        "    run_at_boot(runs.tell() == 0)\n"
+        "    runs.write('x')\n"
+    )
+    program.chmod(0o755)
+    for name, text in systemd_units.units(Versions(folder), Home(folder), None, 1).items():
+        (root / "etc/systemd/system" / name).write_text(text.replace("OnBootSec=5min", ""))
+    machine.run("systemctl", "daemon-reload")
+    machine.run("systemctl", "enable", "lucid-update.timer")
+    machine.run("systemctl", "start", "lucid-update.service")
+    for _boot in range(2):
+        machine.run("systemctl", "start", "lucid-update.timer")
+        machine.until(lambda: not machine.show("lucid-update.service").get("Job"))
+        machine.run("systemctl", "stop", "lucid-update.timer")
+        assert (runs.read_text(), machine.show("lucid-update.timer")["UnitFileState"]) == ("xx", "enabled")

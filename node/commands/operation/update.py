@@ -133,7 +133,11 @@ def _print_status(state: UpdateStatus, console: Console) -> None:
         console.say("Automatic updates are not enabled: run `sudo lucid-node update follow SOURCE --root FILE`.")
     else:
         console.say(f"running    {state['running'] or 'no release yet'}{', pinned' if state['pinned'] else ''}")
-        turn = "" if state["is_newest"] or not state["turn"] else f", due on this node at {format_time(state['turn'])}"
+        turn = ""
+        if state["newest"] in state["bad"]:
+            turn = ", rejected by this node's health check"
+        elif state["turn"] and not (state["is_newest"] or state["pinned"]):
+            turn = f", due on this node at {format_time(state['turn'])}"
         console.say(f"newest     {state['newest'] or 'unknown'}{turn}")
         seen = f", last checked {format_time(state['looked'])}" if state["looked"] else ""
         console.say(f"releases   {state['follows']}{seen}")

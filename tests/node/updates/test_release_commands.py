@@ -6,7 +6,9 @@ import sys
 import tarfile
 from argparse import ArgumentTypeError
 from hashlib import sha256
+from itertools import count
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -15,7 +17,10 @@ from node.appliance.installed_versions import Versions
 from node.appliance.release_info import current_platform
 from node.exits import UnavailableError, UsageError
 from node.text.value_parsers import stages
-from node.updates import build
+from node.updates import build, publishing
+from node.updates.tuf_client import ReleaseSource
+from node.updates.tuf_repository import ReleaseRepository
+from pipeline import durable
 from tests.node.command_line import Typed, home, passphrase, typed
 from tests.node.updates.publishers import Publishers, wheel
 
@@ -46,6 +51,25 @@ def test_pinned_wheel_is_fetched_once_and_missing_wheel_is_reported(pins: Path, 
     file.write_bytes(b"changed")
     with pytest.raises(UnavailableError, match=r"no wheel of lucid-node==7\.0 for aarch64 and Python 3\.11"):
         build.wheelhouse(pins, "3.11", "aarch64", kept)
+
+
+def test_interrupted_creation_of_a_repository_is_completed(tmp_path: Path) -> None:
+    def cut_after(allowed: int):
+        return patch.object(durable, "sync", side_effect=[*[None] * allowed, KeyboardInterrupt])
+
+    for allowed in count():
+        folder, keys = ReleaseRepository(tmp_path / f"releases-{allowed}"), tmp_path / f"keys-{allowed}"
+        with cut_after(allowed), pytest.raises(KeyboardInterrupt):
+            publishing.create_repository(folder, keys, None)
+        if (folder.path / "metadata" / "timestamp.json").exists():
+            break
+        assert publishing.create_repository(folder, keys, None) == len([*keys.iterdir()])
+        root = (folder.path / "metadata" / "1.root.json").read_bytes()
+        assert ReleaseSource(str(folder.path), tmp_path / f"trusted-{allowed}", root, None).releases() == ()
+    with pytest.raises(UsageError, match="already a release repository"):
+        publishing.create_repository(folder, keys, None)
+    with pytest.raises(UnavailableError, match="exists already"):
+        publishing.create_repository(ReleaseRepository(tmp_path / "other"), keys, None)
 
 
 def test_release_requires_two_publishers_and_the_online_key(
@@ -167,6 +191,7 @@ def test_one_command_makes_a_machine_follow_releases(
     by.release("1.2", starts=False)
     code, result, _ = typed("update", "now")
     assert (code, result["running"], result["bad"]) == (1, "1.1", ["1.2"])
+    assert result["turn"] is None, "a rejected release is not due"
     code, result, said = typed("update", "pin", "5.0")
     assert (code, "there is no such release" in said) == (1, True)
     assert typed("update", "follow", "https://example.com", "--root", tmp_path / "root.json")[0] == 2

@@ -12,6 +12,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 from zipfile import ZipFile, ZipInfo
 
 import pytest
@@ -206,6 +207,45 @@ def test_bad_release_is_rolled_back_remembered_and_skipped(publishers: Publisher
     assert node.versions.running == "1.3"
     heard = ["ReleaseRuns", "ReleaseFailed", "ReleaseFailed", "ReleaseRuns"]
     assert [one.alert.alert for one in load_alerts(node.home)] == heard, "each once"
+
+
+def test_update_killed_at_any_step_runs_at_boot_until_it_is_settled(publishers, node, tmp_path) -> None:
+    link = tmp_path / "runs-at-boot"
+    node = replace(
+        node,
+        node=FakeNode(node.versions, "1.1"),
+        run_at_boot=lambda is_needed: link.touch() if is_needed else link.unlink(missing_ok=True),
+    )
+    publishers.release("1.0")
+    node.run(NOW)
+    publishers.release("1.1")
+    before, unfinished = node.versions.state(), 0
+    with patch("os.sync"), patch("node.appliance.installed_versions.compile_below"):
+        for step in count():
+            if not killed_at_step(lambda: node.run(NOW), step):
+                break
+            if node.versions.state().trial is not None:
+                assert link.exists()
+                unfinished += 1
+            node.run(NOW)
+            assert (node.versions.running, node.versions.state().bad, link.exists()) == ("1.0", ("1.1",), False)
+            node.versions.store_state(before)
+    assert unfinished > 5
+
+
+def test_files_that_a_power_cut_emptied_are_fetched_again(publishers: Publishers, node: NodeUpdater) -> None:
+    publishers.release("1.0")
+    with patch.object(Versions, "install", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        node.run(NOW)
+    for file in filter(Path.is_file, node.versions.trusted.rglob("*")):
+        file.write_bytes(b"")
+    assert node.run(NOW)
+
+
+def test_half_removed_version_does_not_count_as_installed(versions: Versions) -> None:
+    with patch("shutil.rmtree"):
+        versions.prune()
+    assert [version for version in "12345" if versions.has(version)] == ["1", "2", "3"]
 
 
 def test_update_waits_for_its_rollout_stage_unless_requested(publishers: Publishers, node: NodeUpdater) -> None:
