@@ -13,6 +13,7 @@ unless its only effect is that a later run reads more.
 
 import json
 import os
+import re
 import shutil
 from collections.abc import Collection, Iterable
 from contextlib import suppress
@@ -30,6 +31,7 @@ from node.backup_destinations.repository import OVERHEAD, HomeCopy, SnapshotSeri
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from node.objectstore.backends import ObjectStore
+from node.text.console import format_count
 from pipeline import durable
 from pipeline.sealing.seal import ChunkAuthenticationError
 
@@ -39,17 +41,23 @@ DAMAGED: Final = "damaged"
 """The note that lists the objects found damaged, which the next backup uploads again."""
 _NEEDED_NOTES: Final = (DAMAGED, "covered", "lock")
 """Without these, the next backup overlooks damage or a vanished snapshot, or waits for this node's own lock."""
+_WRITTEN_NAME: Final = re.compile(rb"[0-9a-f]{32}/(?:copies|provisional/[0-9a-f]{16})/[0-9a-f]{16}")
 
 
 WRITTEN_SNAPSHOTS: Final = StateFile(
     "backups/written-*",
-    lambda data: set(data.decode(errors="replace").split()),  # a damaged line matches no snapshot
+    lambda data: {name.decode() for name in _WRITTEN_NAME.findall(data)},
     OnDamage.IGNORE,
     "this machine's snapshots count as another's",
 )
 CACHED_SNAPSHOT: Final = StateFile(
     f"backups/copies/*/{COPIES}", partial(unpack, HomeCopy), OnDamage.REBUILD, "that snapshot is fetched again"
 )
+
+
+def directory_id(root: Path) -> str:
+    """Return an ID of a data directory that changes if it is copied to another path or machine."""
+    return blake3(_contents(MACHINE_ID) + os.fsencode(root.resolve())).hexdigest(length=8)
 
 
 def mark_old_passphrase(state: Path, key: str, *, is_old: bool) -> None:
@@ -62,7 +70,7 @@ def mark_old_passphrase(state: Path, key: str, *, is_old: bool) -> None:
         if is_old:
             _replace(folder / OLD_VAULT, b"[]")
         else:
-            (folder / OLD_VAULT).unlink(missing_ok=True)
+            durable.remove(folder / OLD_VAULT)
 
 
 class DestinationCache:
@@ -74,8 +82,7 @@ class DestinationCache:
         self.state = paths.state
         self.destination: Destination = unlisted_destination((), store.title)
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
-        writer = blake3(_contents(MACHINE_ID) + os.fsencode(paths.root.resolve())).hexdigest(length=8)
-        self._written = paths.state / f"written-{writer}"
+        self._written = paths.state / f"written-{directory_id(paths.root)}"
         self._is_trusted = True
         self._has_failed = False
 
@@ -108,6 +115,19 @@ class DestinationCache:
             file.flush()
             for path in (self._written, self._written.parent):
                 durable.sync(path)
+
+    def drop_unreadable_claims(self) -> list[str]:
+        """Remove what a crash has left in the list of this machine's snapshots, and return a warning about it."""
+        data = _contents(self._written)
+        dropped = len(_WRITTEN_NAME.sub(b"", data).replace(b"\n", b""))
+        if not dropped:
+            return []
+        _write(self._written, b"".join(name + b"\n" for name in _WRITTEN_NAME.findall(data)))
+        warning = (
+            f"dropped {format_count(dropped, 'unreadable byte')} from {self._written}, as a power cut can leave them: "
+            "if a snapshot no longer expires, `lucid-node backup forget` removes it"
+        )
+        return [warning]
 
     def inherit(self, names: Iterable[str]) -> None:
         """Remember the snapshots that precede a restore of this data directory. Raises OSError."""
@@ -177,7 +197,7 @@ class DestinationCache:
         try:
             (self.folder / "objects").unlink(missing_ok=True)  # the listing of earlier releases
             data = file.read_bytes()
-            file.unlink()
+            durable.remove(file)
         except OSError:
             return b""
         return data
@@ -214,7 +234,7 @@ def _contents(file: Path) -> bytes:
 
 
 def _replace(file: Path, data: bytes) -> None:
-    file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    durable.make_directory(file.parent)
     durable.replace(file, data)
 
 

@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 from pathlib import Path
 from typing import Final
 
+from node.backup_destinations.destination import make_folder
 from node.backup_destinations.directory import BackupDirectory
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.presence import holds_backup
@@ -91,7 +92,7 @@ def create_directory(directory: Path) -> None:
     if (point := mounts.missing_mount(directory)) is not None:
         raise UnavailableError(mounts.unmounted_message(directory, point), ErrorId.DIRECTORY_MISSING)
     try:
-        directory.mkdir(mode=0o700, exist_ok=True)
+        make_folder(directory)
     except FileNotFoundError:
         raise UsageError(
             f"there is no directory {directory.parent}: connect its disk, or check the path", ErrorId.DIRECTORY_MISSING

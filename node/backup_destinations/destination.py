@@ -17,6 +17,7 @@ from blake3 import blake3
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
 from node.home.hanging import ask_disk
+from pipeline import durable
 
 _URL: Final = re.compile(r"(?i)(https?://[^/]*)(.*)")
 _KEY_SUFFIX: Final = re.compile(r"#[0-9a-f]{16}$")
@@ -137,6 +138,13 @@ DESTINATION_NOTE: Final = StateFile(
     "the results of earlier backups and checks at one destination are unknown",
     "run `rm {file}`, and check each backup again",
 )
+
+
+def make_folder(path: Path) -> None:
+    """Create a private directory durably, but not its parent, whose disk may be unmounted. Raises OSError."""
+    if not path.is_dir():
+        path.mkdir(mode=0o700, exist_ok=True)
+        durable.sync_name(path)
 
 
 def cache_folder(state: Path, key: str) -> Path:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
+from node.backup_destinations.destination import make_folder
 from node.backup_destinations.paths import BackupPaths
 from node.exits import UnavailableError
 from node.files.file_lock import file_lock
@@ -41,7 +42,7 @@ def is_backup_running(paths: BackupPaths) -> bool:
 def _turn(paths: BackupPaths) -> Iterator[None]:
     with ExitStack() as stack:
         with suppress(OSError):
-            paths.state.mkdir(mode=0o700, exist_ok=True)
+            make_folder(paths.state)
             stack.enter_context(file_lock(paths.state))
         yield
 

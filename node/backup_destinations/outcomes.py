@@ -10,7 +10,7 @@ from typing import Annotated, ClassVar, Final, TypedDict, Unpack
 
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
-from node.backup_destinations.destination import cache_folder
+from node.backup_destinations.destination import cache_folder, make_folder
 from node.control.schema import json_as
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
@@ -81,7 +81,7 @@ def update_backup_status(directory: Path, key: str, **changes: Unpack[_AccountCh
         folder = cache_folder(directory, key)
         activity = activity_for("backup-status", folder.name)
         with reporting_failure(directory.parent, activity, f"the result of the last backup at {key} cannot be saved"):
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            durable.make_directory(folder)
             durable.replace(_file(folder), pack(account))
     save_backup_status(directory, replace(load_backup_status(directory), **changes))
 
@@ -89,7 +89,7 @@ def update_backup_status(directory: Path, key: str, **changes: Unpack[_AccountCh
 def save_backup_status(directory: Path, account: BackupAccount) -> None:
     """Store the status. A write error is only reported: a backup of a full or read-only disk is still valid."""
     with reporting_failure(directory.parent, "backup-status", "the result of the last backup cannot be saved"):
-        directory.mkdir(mode=0o700, exist_ok=True)
+        make_folder(directory)
         durable.replace(_file(directory), pack(account))
 
 
@@ -109,7 +109,7 @@ def save_check(directory: Path, key: str, warning: str | None) -> None:
             return
         if warning is not None:
             warnings[key] = warning
-        directory.mkdir(mode=0o700, exist_ok=True)
+        make_folder(directory)
         durable.replace(directory / _FAILED_CHECKS, json.dumps(warnings).encode())
 
 

@@ -25,6 +25,7 @@ from node.backup_destinations.destination import (
     Destination,
     cache_folder,
     location_of,
+    make_folder,
     new_destination,
     parse_destinations,
     unlisted_destination,
@@ -120,7 +121,7 @@ def load_destinations(state: Path, keys: Iterable[str] = ()) -> list[Destination
 def save_destinations(state: Path, destinations: list[Destination]) -> None:
     """Replace the list, unless it is unchanged. Raises OSError, and DamagedFileError rather than hide damage."""
     destinations = _mark_shared(destinations)
-    state.mkdir(mode=0o700, exist_ok=True)
+    make_folder(state)
     # With the marker IDs, receipts stay with their disks even if the list is lost.
     markers = {location_of(each.key): each.marker for each in destinations if each.marker}
     with suppress(DamagedFileError):  # `doctor` names it, and it may be the only trace of a destination
@@ -187,7 +188,7 @@ def remember_destination(state: Path, title: str, config: Config) -> None:
         return  # it also has the entries of other locations, and `doctor` names it
     with reporting_failure(state.parent, "backup-access", f"the destination {title} cannot be remembered"):
         if table.get(location_of(title)) != access:
-            state.mkdir(mode=0o700, parents=True, exist_ok=True)
+            durable.make_directory(state)
             durable.replace(state / "access", json.dumps(table | {location_of(title): access}).encode())
 
 
@@ -271,13 +272,13 @@ def save_receipt(state: Path, receipt: BackupReceipt) -> None:
     file = _file(state, receipt.key)
     with _updating(state, receipt.key):
         try:
-            state.mkdir(mode=0o700, exist_ok=True)
-            file.parent.mkdir(mode=0o700, exist_ok=True)
+            make_folder(state)
+            make_folder(file.parent)
             durable.replace(file, pack_receipt(receipt))
         except OSError:
             stored = RECEIPT.read(file)
             if stored is not None and not stored.complete <= receipt.complete:
-                file.unlink()
+                durable.remove(file)
             raise
 
 
@@ -321,17 +322,11 @@ def withdraw_sessions(state: Path, key: str, sessions: Iterable[SessionId], *, e
         save_receipt(state, replace(receipt, complete=receipt.complete - withdrawn, present=present))
 
 
-def mark_append_only(state: Path, key: str) -> None:
-    """Record that nothing may be deleted at a destination that has a receipt."""
-    if (receipt := load_receipt(state, key)) is not None:
-        save_receipt(state, replace(receipt, append_only=True))
-
-
 def remove_receipt(state: Path, key: str) -> None:
     """Record that a destination holds nothing."""
     with _updating(state, key), suppress(FileNotFoundError):
-        (state / DIRECTORY).mkdir(mode=0o700, exist_ok=True)  # see `unrecorded_backup_time`
-        _file(state, key).unlink()
+        make_folder(state / DIRECTORY)  # see `unrecorded_backup_time`
+        durable.remove(_file(state, key))
 
 
 def possible_copies(

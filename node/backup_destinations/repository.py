@@ -148,12 +148,13 @@ class SnapshotSeries:
                 f"{name} was written by a newer lucid-node ({error}): update this program"
             ) from error
 
-    def write(self, store: ObjectStore, copy: HomeCopy, last: str = "") -> str:
-        """Store a snapshot whose pieces have all been uploaded, and return its name.
+    def next_name(self, at: int, last: str) -> str:
+        """Return the name of a new snapshot, which sorts after `last` even if the clock has gone backwards."""
+        return f"{self.prefix('copies')}{max(at, int(last.rpartition('/')[2] or '0', 16) + 1):016x}"
 
-        The name sorts after `last` even if the clock has gone backwards.
-        """
-        name = f"{self.prefix('copies')}{max(copy.at, int(last.rpartition('/')[2] or '0', 16) + 1):016x}"
+    def write(self, store: ObjectStore, copy: HomeCopy, last: str = "") -> str:
+        """Store a snapshot whose pieces have all been uploaded, and return its name."""
+        name = self.next_name(copy.at, last)
         self.put(store, name, pack(copy))
         if self.read(store, name) != copy:  # older snapshots are deleted on the strength of this one
             raise ObjectChangedError(name, store.title)

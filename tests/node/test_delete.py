@@ -12,7 +12,7 @@ from consensus.ids import Millis, SessionId
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.deletions.deletion import SessionDeleter
-from node.sessions.deletions.queries import DELETIONS
+from node.sessions.deletions.queries import DELETIONS, needs_cleanup
 from node.sessions.deletions.retention import NOTICE_MS, Retention
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import open_for_writing
@@ -153,8 +153,9 @@ async def test_deletion_is_atomic_when_killed_at_any_step(
                     monkeypatch.setattr(opened.store, "commit", committed)
                     monkeypatch.setattr(opened.chunks, "delete", removed)
                     await deletions.delete(session, Cause.OWNER, "")
-                else:
+                elif needs_cleanup(opened.store):
                     await deletions.finish()
+                    assert not needs_cleanup(opened.store)
                 return await opened.store.get(DELETIONS, (session,)) is not None
 
         try:

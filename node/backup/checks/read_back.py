@@ -242,7 +242,7 @@ class ReadBack:
         elif (fault and repaired is None) or previous["at"] > record["at"]:
             record["next_at"] = 0  # the daily check repairs it, or was planned by a wrong clock
         entries = self._times.dump()
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        durable.make_directory(self._folder)
         durable.replace(self._folder / _TIMES_FILE, blake3(entries).digest() + entries)
         durable.replace(self._folder / RESULT_FILE, json.dumps(record).encode())
 

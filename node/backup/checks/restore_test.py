@@ -157,7 +157,7 @@ class RestoreTest:
         self._faults = FaultReport()
         self._damaged = set[str]()
         self._missing = set[str]()
-        with backup_lock(paths), self._locks.reading():
+        with backup_lock(paths), self._locks.reading(paths.root):
             listing = known.take_listing()
             self._noted = set(known.read_note(DAMAGED))
             catalog = SnapshotCatalog(self._store, SnapshotSeries.all_of(self._opened.secrets))

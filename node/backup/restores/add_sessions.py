@@ -75,7 +75,11 @@ def add_sessions(
     """Add every session at a destination that a data directory lacks. Raises CommandError."""
     locks = DestinationLocks(store, DestinationKey.of(secrets), None, append_only=append_only)
     try:
-        with explain_os_errors(f"{home.path} cannot be written"), erasure_lock(BackupPaths.of(home)), locks.reading():
+        with (
+            explain_os_errors(f"{home.path} cannot be written"),
+            erasure_lock(BackupPaths.of(home)),
+            locks.reading(home.path),
+        ):
             return _Addition(home, secrets, store, progress, append_only=append_only).run()
     except NoSpaceError as error:
         raise UnavailableError(str(error)) from error

@@ -121,8 +121,7 @@ def prepare_target(home: Home, copy: str) -> None:
     durable.replace(home.restoring, copy.encode())
     if home.version.exists() or is_prepared:
         _set_aside(home)
-        home.version.unlink(missing_ok=True)
-        durable.sync(home.path)
+        durable.remove(home.version)
     # An earlier attempt may have written the files of a session that has been deleted since. A pending checkpoint or
     # a trusted block would override the snapshot's chain.
     for directory in (home.store, home.sync, *(home.path / name for name in parts.SESSION_DIRECTORIES)):
@@ -134,11 +133,11 @@ def prepare_target(home: Home, copy: str) -> None:
 
 def _set_aside(home: Home) -> None:
     """Save what the snapshot replaces. Directories are moved, since two logs must not mix; settings stay in use."""
-    home.backups.mkdir(mode=0o700, exist_ok=True)
+    durable.make_directory(home.backups)
     aside = Path(mkdtemp(prefix="before-restore-", dir=home.backups))
     for name in _SET_ASIDE:
         if (path := home.path / name).is_dir():
-            path.rename(aside / name)
+            durable.rename(path, aside / name)
         elif path.exists():
             durable.create(aside / name, path.read_bytes())
-    durable.sync(aside)
+    durable.sync_name(aside)

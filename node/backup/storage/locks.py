@@ -23,7 +23,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from node.backup_destinations.cache import DestinationCache
+from node.backup_destinations.cache import DestinationCache, directory_id
 from node.backup_destinations.marker import DestinationKey
 from node.backup_destinations.repository import ObjectChangedError
 from node.exits import CommandError, UnavailableError
@@ -56,7 +56,8 @@ class LockHolder:
     host: str
     pid: int
     system: str
-    """The boot and the PID namespace in which `pid` is valid."""
+    """The boot and the PID namespace in which `pid` is valid. A reader adds "/" and the ID of its data directory,
+    because earlier releases cannot read a lock with another field."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +83,7 @@ class DestinationLocks:
         self._folder = f"locks/{key.owner}/"
         self._id = ""
         self._mode = ""
+        self._reader = ""
         self._number = 0
         self._confirmed = (0.0, 0.0)
         self._has_readers = False
@@ -100,8 +102,12 @@ class DestinationLocks:
         raise LockedError(f"other machines keep locking {self._store.title}: try again later")
 
     @contextmanager
-    def reading(self) -> Iterator[None]:
-        """Hold a read lock if the destination accepts one: a restore must also work with read-only access."""
+    def reading(self, root: Path | None = None) -> Iterator[None]:
+        """Hold a read lock if the destination accepts one: a restore must also work with read-only access.
+
+        `root` is the data directory that the caller restores, or whose backup lock it holds.
+        """
+        self._reader = "" if root is None else f"/{directory_id(root)}"
         if self._key.marker_id(self._store) is None:
             yield
             return
@@ -170,11 +176,19 @@ class DestinationLocks:
             return "another process"
         except (ObjectChangedError, UnavailableError, ValueError, TypeError):
             return None if self._is_unchanged(lock) else "a process whose lock cannot be read"
-        if holder.system and holder.system == _system() and not _is_running(holder.pid):
+        if self._has_ended(holder):
             return None
         if wall_ms() - holder.at > STALE_MS or (holder.at > wall_ms() and self._is_unchanged(lock)):
             return None
         return f"process {holder.pid} on {holder.host} (last renewed {format_time(holder.at)})"
+
+    def _has_ended(self, holder: LockHolder) -> bool:
+        """Return whether a lock's process has exited, or read for this data directory before the last boot."""
+        system, _, directory = holder.system.partition("/")
+        if system and system == _system():
+            return not _is_running(holder.pid)
+        is_ours = self._known is not None and directory == directory_id(self._known.state.parent)
+        return is_ours and holder.host == os.uname().nodename
 
     def _is_unchanged(self, lock: StoredLock) -> bool:
         """Return whether this node saw the same renewal long ago. That works whatever the holder's clock says."""
@@ -230,7 +244,7 @@ class DestinationLocks:
         return f"{self._folder}{self._id}-{self._mode}-{number}"
 
     def _put(self, number: int) -> None:
-        holder = LockHolder(wall_ms(), os.uname().nodename, os.getpid(), _system())
+        holder = LockHolder(wall_ms(), os.uname().nodename, os.getpid(), _system() + self._reader)
         try:
             self._key.put(self._store, self._name(number), json.dumps(asdict(holder)).encode())
         except DestinationFullError:  # an empty file needs no block, and others respect a lock that they cannot read

@@ -21,7 +21,7 @@ from node.store import Delete, Key, Put
 from node.store.index import Index
 from node.store.integrity import COMPACTION_REQUEST
 from node.store.redo import LoggedStore
-from pipeline.durable import sync
+from pipeline.durable import sync, touch
 from pipeline.stores import NoSpaceError, translate_disk_full
 
 BATCH: Final = 2048
@@ -51,7 +51,7 @@ class DeletionCleanup:
             if self._store.peek(CATALOG, ERASE_FILES) is not None:
                 if isinstance(self._store, LoggedStore):
                     await self._store.drop_history()
-                    (self._library.records.store / COMPACTION_REQUEST).touch(mode=0o600)
+                    touch(self._library.records.store / COMPACTION_REQUEST)
                 await self._store.commit([Delete(CATALOG, ERASE_FILES)])
 
     def _is_held(self, key: Key) -> bool:
@@ -120,6 +120,7 @@ class DeletionCleanup:
                 fields = json.loads((job / JOB_RECORD).read_bytes())
                 if isinstance(fields, dict) and str(fields.get("session")) in names:
                     remove_tree(job)
+                    sync(library.jobs)
 
 
 def has_released_deletions(library: SessionLibrary) -> bool:

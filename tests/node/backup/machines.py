@@ -2,11 +2,14 @@
 
 import json
 import shutil
+import time
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 import pytest
 
@@ -85,6 +88,11 @@ def move_away(machine: Machine) -> Machine:
     """Put a data directory where its restored copies do not look, as if it were on another computer."""
     machine.path.rename(machine.at("elsewhere").path)
     return machine.at("elsewhere")
+
+
+def clock_off_by(minutes: int) -> AbstractContextManager[object]:
+    real = time.time_ns
+    return patch("time.time_ns", lambda: real() + minutes * 60 * 10**9)
 
 
 def files_in(folder: Path) -> dict[str, bytes]:

@@ -207,6 +207,15 @@ def test_records_are_uploaded_directly_without_space_to_spool(
     assert machine.restore("new")[1].plays(session)
 
 
+def test_restore_that_was_cut_off_while_writing_its_marker_can_be_repeated(machine: Machine) -> None:
+    session = machine.record()
+    machine.backup()
+    machine.at("new").path.mkdir()
+    (leftover := machine.at("new").path / ".restoring.4711.tmp").touch()
+    outcome, new = machine.restore("new")
+    assert (outcome.code, new.plays(session), leftover.exists()) == (0, True, False)
+
+
 def test_leftover_restore_marker_does_not_allow_overwriting(machine: Machine, disk: Path) -> None:
     machine.backup()
     _, restored = machine.restore("new")

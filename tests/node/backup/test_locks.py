@@ -1,9 +1,8 @@
 """Machines that share a destination exclude each other, despite clock skew and aborted runs."""
 
 import subprocess
-import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
@@ -19,14 +18,9 @@ from node.backup_destinations.marker import DestinationKey
 from node.backup_destinations.paths import BackupPaths
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
-from tests.node.backup.machines import Machine, files_in
+from tests.node.backup.machines import Machine, clock_off_by, files_in
 
 pytestmark = pytest.mark.component
-
-
-def clock_off_by(minutes: int) -> AbstractContextManager[object]:
-    real = time.time_ns
-    return patch("time.time_ns", lambda: real() + minutes * 60 * 10**9)
 
 
 def locks_of(machine: Machine, disk: Path, *, append_only: bool = False) -> DestinationLocks:
@@ -110,6 +104,24 @@ def test_the_lock_of_a_dead_process_or_an_earlier_boot_expires_at_once(machine: 
         with patch.object(locks, "_system", lambda: "the boot before the power cut"):
             stack.enter_context(earlier.writing())
         assert machine.backup().code == 0
+
+
+@pytest.mark.parametrize("reader", ["check", "add-sessions", "restore"])
+def test_read_lock_of_an_earlier_boot_binds_only_other_directories(machine: Machine, disk: Path, reader: str) -> None:
+    session = machine.record()
+    machine.backup()
+    twin = machine.clone("twin")
+    with (
+        patch.object(locks, "_system", lambda: "the boot before the power cut"),
+        patch.object(DestinationLocks, "_remove"),
+    ):
+        if reader == "restore":
+            _, machine = machine.restore("new")
+        else:
+            assert machine.run("backup", reader, "--to" if reader == "check" else "--from", disk).code == 0
+    for each, is_kept in ((twin, True), (machine, False)):
+        assert each.run("delete", session, "--yes").code == 0
+        assert (bool(files_in(disk / "locks")), any(disk.glob("*/chunks/*/*"))) == (is_kept, is_kept)
 
 
 def test_only_one_of_two_concurrent_runs_gets_the_lock(
