@@ -8,7 +8,7 @@ from node.alerts.rules import DAY_MS, MINUTE_MS
 from node.backup.checks.results import CheckScope, Destinations, find_destinations
 from node.backup_destinations.outcomes import load_backup_status
 from node.home.data_directory import Home
-from node.home.trial_restore import is_trial
+from node.home.trial_restore import is_unconfirmed
 from node.upkeep.declaration import (
     DiskProbe,
     JobContext,
@@ -36,7 +36,7 @@ def _backup_trigger(inputs: TriggerInputs) -> object:
     if not inputs.config.backup_to:
         return None
     files = modified(inputs.home.vault), modified(inputs.home.settings)
-    return inputs.sessions["closed"], inputs.disks(BACKUP_DISKS).targets, files, is_trial(inputs.home.backups)
+    return inputs.sessions["closed"], inputs.disks(BACKUP_DISKS).targets, files, is_unconfirmed(inputs.home.backups)
 
 
 def _missed_disks(disks: Destinations, outcome: UpkeepOutcome) -> dict[str, str]:
@@ -58,7 +58,7 @@ def _erase(context: JobContext) -> UpkeepOutcome:
 def _erasure_trigger(inputs: TriggerInputs) -> object:
     if not (inputs.sessions["deleted"] and os.path.exists(inputs.home.backups)):
         return None
-    return inputs.sessions["deleted"], inputs.disks(BACKUP_DISKS).connected, is_trial(inputs.home.backups)
+    return inputs.sessions["deleted"], inputs.disks(BACKUP_DISKS).connected, is_unconfirmed(inputs.home.backups)
 
 
 def _check(scope: CheckScope, context: JobContext) -> UpkeepOutcome:

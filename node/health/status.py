@@ -6,6 +6,7 @@ from contextlib import nullcontext, suppress
 from itertools import islice
 from typing import Final, Literal, TypedDict, cast
 
+from consensus.ids import SessionId
 from consensus.replicas.placement import REPLICAS
 from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
@@ -37,7 +38,7 @@ from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.health.upkeep_catalog import UPKEEP
 from node.home.data_directory import Home
-from node.home.trial_restore import UNTIL_REPLACED, keeps_deletions_local
+from node.home.trial_restore import UNTIL_REPLACED
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
@@ -46,7 +47,14 @@ from node.payouts.batches.send_problems import read_problems
 from node.payouts.payrolls.due_file import DuePeriod, read_due
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
-from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion, deletion_of, due_sessions, orphan_totals
+from node.sessions.deletions.queries import (
+    DELETIONS,
+    adjust_for_deletion,
+    deletion_of,
+    due_sessions,
+    kept_for_original,
+    orphan_totals,
+)
 from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.protection import KnownBackups, ProtectionTotals
 from node.sessions.read_home import open_for_reading
@@ -315,6 +323,7 @@ def check_protection(home: Home, backups: KnownBackups) -> tuple[ProtectionStatu
         totals = backups.totals(reader, wall_ms())
         lease = None if terms is None else read_own_lease(terms, reader, wall_ms())
         deleted = sessions_in(reader, DELETIONS) if backups.receipts else set()
+        kept = kept_for_original(home.backups, reader, deleted)
     configured = home.config().backup_to
     active = [receipt for receipt in backups.receipts if not receipt.destination.is_retired]
     in_use = active[:1] + [receipt for receipt in active if receipt.destination.is_automatic(configured)]
@@ -323,11 +332,9 @@ def check_protection(home: Home, backups: KnownBackups) -> tuple[ProtectionStatu
     findings = [
         finding for receipt in in_use for finding in _weaknesses(receipt, configured, needs_recordings=needs_recordings)
     ]
-    findings += restore_findings(home, deleted)
+    findings += restore_findings(home, deleted, kept)
     findings += _failures(home, load_destinations(home.backups, (receipt.key for receipt in backups.receipts)))
-    findings += _deleted_copies(
-        possible_copies(home.backups, backups.receipts, deleted), in_trial=keeps_deletions_local(home.backups)
-    )
+    findings += _deleted_copies(possible_copies(home.backups, backups.receipts, deleted), kept)
     findings = [*dict.fromkeys(findings)]
     warnings = {
         code: "; ".join(finding.mend for finding in findings if finding.code == code)
@@ -355,11 +362,11 @@ def _failures(home: Home, destinations: list[Destination]) -> Iterator[Finding]:
             yield Finding("backup.check_failed", warning, destination=names.get(key))
 
 
-def _deleted_copies(copies: list[BackupReceipt], *, in_trial: bool) -> Iterator[Finding]:
+def _deleted_copies(copies: list[BackupReceipt], kept: set[SessionId]) -> Iterator[Finding]:
     for copy in copies:
         remedy = f"back up there again{' with --no-append-only' if copy.append_only else ''}"
         remedy += "" if copy.destination.is_bucket else " while its disk is connected"
-        if in_trial:
+        if copy.present & kept:
             remedy = f"each stays until {UNTIL_REPLACED}"
         elif copy.destination.is_retired:
             retire = f"lucid-node backup retire {shell_word(copy.destination.name)} --destroyed"

@@ -5,7 +5,7 @@
       │    └── the original turns out to be in use ──┐
       └── a manual `backup` or `backup forget` ──→ assumed replacement ── `replace-original` ──→ replacement
 
-An assumed replacement erases only what the original's next backup can put back (node/backup/deletions/replacement).
+An assumed replacement (node/backup/deletions/replacement) prunes snapshots, but erases none of the original's sessions.
 The state is in the backup state directory, which snapshots leave out. A data directory without it, such as one that a
 release up to 0.4.0 restored, is a replacement.
 """
@@ -16,7 +16,6 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from consensus.ids import SessionId
 from node.exits import UsageError
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
@@ -46,6 +45,12 @@ class UnansweredRestore:
     """The paths at which the original may be, if it is on this machine."""
     withheld: tuple[str, ...] | None = None
     """The sessions that were deleted before it was assumed to be a replacement, or None if it is not."""
+    last_started: int = 0
+    """The latest start of a restored session, whose clock may have been ahead. Release 0.6.0 did not record it."""
+
+    def precedes(self, started: int) -> bool:
+        """Return whether a session with this start time is known to have been recorded after the restore."""
+        return self.at > 0 and started > max(self.at, self.newest, self.last_started)
 
 
 def _parse(data: bytes) -> UnansweredRestore:
@@ -54,7 +59,14 @@ def _parse(data: bytes) -> UnansweredRestore:
     fields = json.loads(data)
     withheld = None if fields["withheld"] is None else tuple(bytes.fromhex(each).hex() for each in fields["withheld"])
     originals = tuple(map(str, fields["originals"]))
-    return UnansweredRestore(int(fields["at"]), str(fields["destination"]), int(fields["newest"]), originals, withheld)
+    return UnansweredRestore(
+        int(fields["at"]),
+        str(fields["destination"]),
+        int(fields["newest"]),
+        originals,
+        withheld,
+        int(fields.get("last_started", 0)),
+    )
 
 
 UNANSWERED_RESTORE: Final = StateFile(
@@ -98,17 +110,6 @@ def is_declared_trial(backup_state: Path) -> bool:
     return os.path.lexists(backup_state / _DECLARED)
 
 
-def earlier_deletions(backup_state: Path) -> set[SessionId]:
-    """Return the sessions whose deletion an assumed replacement keeps to itself."""
-    restore = load_unanswered(backup_state) or UnansweredRestore()
-    return {SessionId(bytes.fromhex(session)) for session in restore.withheld or ()}
-
-
-def keeps_deletions_local(backup_state: Path) -> bool:
-    """Return whether some deletions reach the backups only after the owner has confirmed them."""
-    return is_trial(backup_state) or bool(earlier_deletions(backup_state))
-
-
 def may_erase_elsewhere(backup_state: Path) -> bool:
     """Return whether the directory may erase what no original could put back: replicas and offloaded recordings."""
     return _is_readable(backup_state) and not is_unconfirmed(backup_state)
@@ -131,7 +132,7 @@ def refuse_in_trial(backup_state: Path) -> None:
 
 def begin_trial(backup_state: Path, restore: UnansweredRestore | None = None) -> None:
     """Mark a directory as a trial, before its restore makes it usable. Raises OSError."""
-    backup_state.mkdir(mode=0o700, exist_ok=True)
+    durable.make_directory(backup_state)
     save_unanswered(backup_state, restore or UnansweredRestore())
 
 
@@ -145,8 +146,7 @@ def answer_trial(backup_state: Path, *, replaces_original: bool | None) -> None:
     if replaces_original is None or not is_unconfirmed(backup_state):
         return
     if replaces_original:
-        (backup_state / _DECLARED).unlink(missing_ok=True)
+        durable.remove(backup_state / _DECLARED)
     else:
         durable.replace(backup_state / _DECLARED, b"")
-    (backup_state / _UNDECIDED).unlink(missing_ok=True)
-    durable.sync(backup_state)
+    durable.remove(backup_state / _UNDECIDED)

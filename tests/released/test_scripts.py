@@ -1,5 +1,6 @@
 """What scripts for 0.5.0 relied on, and no list of names shows."""
 
+import json
 import shutil
 
 import pytest
@@ -7,7 +8,9 @@ import pytest
 from netsim.__main__ import main as simulate
 from node.api import ExcerptSelection
 from node.cli import main
+from tests.node.backup.machines import disk, machine, move_away
 
+__all__ = ["disk", "machine"]
 pytestmark = pytest.mark.component
 
 
@@ -36,3 +39,28 @@ def test_rule_0_is_the_scenarios_own_rule(capsys):
         assert simulate(["run", "agree-steady", "--plan", *options]) == 0
         plans.append(capsys.readouterr().out)
     assert plans[0] == plans[1]
+
+
+@pytest.mark.parametrize("mode", ["--no-append-only", "--append-only"])
+@pytest.mark.parametrize("restored_by", ["0.5.0", "0.6.0", "this release"])
+def test_restore_drill_erases_nothing_from_the_real_backup(machine, disk, restored_by, mode):
+    session, drill = machine.record(), machine.at("drill")
+    assert machine.backup().code == 0
+    original = move_away(machine)
+    assert drill.backup("restore", drill.path, "--keys", original.home.vault).code == 0
+    record = drill.home.backups / "trial-undecided"
+    if restored_by == "0.5.0":
+        record.write_bytes(b"")
+    elif restored_by == "0.6.0":  # which has already taken it for the replacement
+        fields = json.loads(record.read_bytes()) | {"withheld": []}
+        del fields["last_started"]
+        record.write_text(json.dumps(fields))
+    assert drill.backup(mode).code == 0
+    code, result, _ = drill.run("delete", "last", "--yes")
+    (listed,) = (row for row in result["remains"] if session[:12] in row["what"])
+    assert (code, "`lucid-node backup replace-original`" in listed["until"]) == (0, True)
+    assert drill.backup(mode).code == 0
+    assert original.restore("new")[1].plays(session)
+    assert drill.run("backup", "replace-original", "--yes").result["deleted"] == [session]
+    assert not original.restore("later")[1].plays(session)
+    assert any(disk.glob("*/chunks/*/*")) == (mode == "--append-only")

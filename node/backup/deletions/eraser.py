@@ -8,7 +8,7 @@ go before the tombstones are stored, and the old pieces after each snapshot.
 """
 
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -33,10 +33,10 @@ from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.registry import possibly_stored
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.backup_destinations.strays import StraySearch
-from node.home.trial_restore import earlier_deletions, is_assumed_replacement
+from node.home.trial_restore import is_assumed_replacement
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DestinationFullError
-from node.sessions.deletions.queries import DELETIONS
+from node.sessions.deletions.queries import DELETIONS, kept_for_original
 from node.sessions.records import HOLDS, Row, sessions_in
 from node.store.reading import Reader
 from node.wallet.vault import Secrets
@@ -63,6 +63,7 @@ class DestinationEraser:
         locks: DestinationLocks,
     ) -> None:
         self._store = store
+        self._secrets = secrets
         self._reader = reader
         self._known = known
         self._locks = locks
@@ -100,7 +101,16 @@ class DestinationEraser:
 
     def withheld(self) -> set[SessionId]:
         """Return the deleted sessions that stay until the owner confirms that this directory replaces its original."""
-        return earlier_deletions(self._known.state) - self.stored.tombstones.keys()
+        return kept_for_original(self._known.state, self._reader, self.deleted() - self.stored.tombstones.keys())
+
+    def kept(self) -> frozenset[SessionId]:
+        """Return the withheld sessions that this destination may have."""
+        withheld = self.withheld()
+        return possibly_stored(self._known.state, self._known.key, withheld) if withheld else frozenset()
+
+    def needed_snapshots(self, going: Collection[str]) -> set[str]:
+        """Return those snapshots without which a withheld session could not be restored."""
+        return last_snapshots_with(self.catalog, self._secrets, going, self.kept())
 
     def announce(self, *, append_only: bool, fresh: str = "") -> None:
         """Store the tombstones that the destination lacks. `fresh` names a snapshot that has just been written."""
@@ -287,6 +297,26 @@ class DestinationEraser:
 
     def _remove(self, names: list[str]) -> None:
         self.removed += sum(1 for _ in as_finished(self._locks.remove_object, names))
+
+
+def last_snapshots_with(
+    catalog: SnapshotCatalog, secrets: Secrets, going: Collection[str], sessions: Collection[SessionId]
+) -> set[str]:
+    """Return the snapshots among `going` that must stay, so that each session is still undeleted in one."""
+    if not sessions:
+        return set()
+    rewriter = SnapshotRewriter(catalog.store, secrets, dict.fromkeys(sessions, Tombstone(b"", b"", 0)))
+    last = dict[SessionId, str]()
+    for name, snapshot in catalog.readable.items():
+        if name in going:
+            survey = rewriter.survey(snapshot)
+            undeleted = survey.opened - survey.deleted
+            last |= dict.fromkeys(undeleted - last.keys() if survey.unreadable else undeleted, name)
+    for name, snapshot in catalog.readable.items():
+        if last and name not in going and not (survey := rewriter.survey(snapshot)).unreadable:
+            for session in survey.opened - survey.deleted:
+                last.pop(session, None)
+    return set(last.values())
 
 
 def is_after_deletion(snapshot: StoredSnapshot, tombstone: Tombstone) -> bool:

@@ -36,6 +36,7 @@ from node.wallet.vault import Secrets
 
 _UNTIL_REACHED: Final = "the next backup there, or until a running node reaches it"
 _IN_TRIAL: Final = "this is a trial restore"
+_UNCONFIRMED: Final = "you have not confirmed that this data directory replaces its original"
 _UNTIL_ALLOWED: Final = "you run `lucid-node backup --no-append-only` there with permission to delete"
 
 
@@ -183,18 +184,19 @@ def _erase(
     registry.withdraw_sessions(paths.state, known.key, eraser.deleted())
     registry.withdraw_sessions(paths.state, known.key, eraser.erased, erased=True)
     before = replace(before, unsearched=tuple(map(str, eraser.unsearched)))
+    withheld = before.remaining & eraser.withheld()
     if eraser.held:
         remaining = (before.remaining - eraser.erased) | eraser.held
         until = "that machine backs up without the hold, or you remove its snapshots"
         return replace(before, remaining=remaining, reason="another machine has a legal hold", until=until)
     if append_only:
-        return replace(before, reason="it is append-only; a restore applies the deletion", until=_UNTIL_ALLOWED)
+        reason = f"it is append-only; {_UNCONFIRMED if withheld else 'a restore applies the deletion'}"
+        return replace(before, reason=reason, until=_UNTIL_ALLOWED)
     if eraser.obstacle:
         until = f"you run {eraser.obstacle} and back up there"
         return replace(before, reason="damaged or unknown data there cannot be rewritten", until=until)
     if eraser.in_old_versions:
         return replace(
-            before, remaining=eraser.in_old_versions, reason="the bucket has versioning", until=UNTIL_EXPIRED
+            before, remaining=eraser.in_old_versions | withheld, reason="the bucket has versioning", until=UNTIL_EXPIRED
         )
-    withheld = before.remaining & eraser.withheld()
-    return replace(before, remaining=withheld, reason="the deletion was made in a trial restore", until=UNTIL_REPLACED)
+    return replace(before, remaining=withheld, reason=_UNCONFIRMED, until=UNTIL_REPLACED)

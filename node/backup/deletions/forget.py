@@ -5,10 +5,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from consensus.ids import Millis, SessionId
+from node.backup.deletions.eraser import last_snapshots_with
 from node.backup.deletions.prune import Pruner
 from node.backup.deletions.replacement import mark_replacement, review_replacement
-from node.backup.deletions.rewriting import SnapshotRewriter
-from node.backup.deletions.tombstones import StoredTombstones, Tombstone
+from node.backup.deletions.tombstones import StoredTombstones
 from node.backup.restores.findings import limit_missing_sessions
 from node.backup.storage.inventory import Coverage
 from node.backup.storage.locks import DestinationLocks
@@ -20,9 +20,11 @@ from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.registry import limit_receipt, rewind_receipt
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries
 from node.exits import UsageError
-from node.home.trial_restore import REPLACE_COMMAND, earlier_deletions, is_assumed_replacement, refuse_in_trial
+from node.home.data_directory import Home
+from node.home.trial_restore import REPLACE_COMMAND, is_assumed_replacement, refuse_in_trial
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DestinationFullError
+from node.sessions.deletions.queries import read_kept_deletions
 from node.wallet.vault import Secrets
 
 
@@ -79,7 +81,8 @@ def forget(
                         f"{snapshot.title} was kept, because it may have sessions that are missing from the newest "
                         f"one: --snapshot {snapshot_id(snapshot.name)} or --force removes it anyway"
                     )
-            needed = _last_with_withheld(catalog, secrets, going, earlier_deletions(paths.state))
+            withheld = read_kept_deletions(paths.state, Home(paths.root).records)
+            needed = _last_with_withheld(catalog, secrets, going, withheld)
             if not force:
                 needed |= _last_with_holds(catalog, secrets, going - needed.keys())
             going -= needed.keys()
@@ -107,16 +110,12 @@ def _last_with_withheld(
     catalog: SnapshotCatalog, secrets: Secrets, going: Collection[str], withheld: Collection[SessionId]
 ) -> dict[str, str]:
     """Return the snapshots that must stay so that no unconfirmed deletion takes effect, and the message for each."""
-    rewriter = SnapshotRewriter(catalog.store, secrets, dict.fromkeys(withheld, Tombstone(b"", b"", 0)))
-    last = dict[SessionId, StoredSnapshot]()
-    for snapshot in sorted(catalog.readable.values(), key=lambda each: each.name not in going) if withheld else ():
-        survey = rewriter.survey(snapshot)
-        last |= dict.fromkeys(survey.opened - survey.deleted, snapshot)
+    if withheld:
+        withheld = set(withheld) - StoredTombstones(catalog.store, catalog.series).tombstones.keys()
     return {
-        snapshot.name: f"{snapshot.title} was kept, because it is the last one with sessions that were deleted while "
-        f"this was a trial restore: {REPLACE_COMMAND} confirms their deletion"
-        for snapshot in last.values()
-        if snapshot.name in going
+        name: f"{catalog.readable[name].title} was kept, because it is the last one with sessions that were deleted "
+        f"only in this restored data directory: {REPLACE_COMMAND} confirms their deletion"
+        for name in sorted(last_snapshots_with(catalog, secrets, going, withheld))
     }
 
 

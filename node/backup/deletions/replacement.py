@@ -30,7 +30,6 @@ from node.home.trial_restore import (
 )
 from node.objectstore.backends import ObjectStore
 from node.sessions.deletions.queries import read_deleted
-from node.text.console import format_count
 from node.wallet.passphrases import public_node_id
 from node.wallet.vault import Secrets
 
@@ -64,11 +63,10 @@ def assume_replacement(home: Home, secrets: Secrets, stores: Iterable[ObjectStor
         withheld = tuple(sorted(session.hex() for session in read_deleted(home.records) - confirmed))
         with explain_os_errors(f"{paths.state} cannot be written"):
             save_unanswered(paths.state, replace(restore, withheld=withheld))
-    notice = f"this restored data directory now replaces its original, because you use it with {shared[0]}"
-    if withheld:
-        count = format_count(len(withheld), "session")
-        return f"{notice}; the backups keep {count} that it deleted earlier until you run {REPLACE_COMMAND}"
-    return f"{notice}: its deletions and retention now apply to the backups too"
+    return (
+        f"this restored data directory now replaces its original, because you use it with {shared[0]}; the backups "
+        f"keep the original's sessions, even those that you delete here, until you run {REPLACE_COMMAND}"
+    )
 
 
 def review_replacement(secrets: Secrets, known: DestinationCache, catalog: SnapshotCatalog) -> bool:

@@ -14,7 +14,6 @@ from node.home.data_directory import Home
 from node.home.trial_restore import (
     REPLACE_COMMAND,
     TRIAL_NOTICE,
-    earlier_deletions,
     is_assumed_replacement,
     is_declared_trial,
     is_trial,
@@ -34,15 +33,18 @@ _MORE_SESSIONS: Final = "more-sessions"
 """The note with a snapshot's name and a number for each snapshot that has sessions that the library lacks."""
 
 
-def restore_findings(home: Home, deleted: Collection[SessionId]) -> Iterator[Finding]:
-    """Report an open answer, a copy that has acted as this node's replacement, and sessions that only a backup has."""
+def restore_findings(home: Home, deleted: Collection[SessionId], kept: Collection[SessionId]) -> Iterator[Finding]:
+    """Report an open answer, a copy that has acted as this node's replacement, and sessions that only a backup has.
+
+    `kept` are the deleted sessions that the backups keep for the original.
+    """
     state = home.backups
     receipts = load_receipts(state)
     if is_trial(state):
         yield Finding("backup.trial" if is_declared_trial(state) else "backup.trial_undecided", TRIAL_NOTICE)
     elif is_assumed_replacement(state) and deleted:
         is_shared = home.network.exists() or bool(home.config().store_chunks_to)
-        if is_shared or possible_copies(state, receipts, earlier_deletions(state)):
+        if is_shared or possible_copies(state, receipts, kept):
             yield Finding(
                 "backup.trial_undecided",
                 "this restored data directory is only assumed to replace its original, so copies of deleted sessions "

@@ -42,9 +42,9 @@ from node.backup_destinations.cache import DAMAGED, DestinationCache
 from node.backup_destinations.marker import DestinationKey, register
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.receipts import BackupReceipt
-from node.backup_destinations.registry import key_at, mark_append_only, write_receipt
+from node.backup_destinations.registry import write_receipt
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries
-from node.exits import UnavailableError, UsageError, explain_os_errors, reason
+from node.exits import UnavailableError, UsageError, reason
 from node.home.data_directory import Home, default_path
 from node.home.trial_restore import UnansweredRestore, answer_trial, begin_trial
 from node.objectstore.backends import ObjectStore
@@ -52,7 +52,7 @@ from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.keys.key_export import era_keys
 from node.sessions.open_home import open_store
-from node.sessions.records import Row, sessions_in, sessions_missing_records
+from node.sessions.records import Row, opened_at, sessions_in, sessions_missing_records
 from node.sessions.storage.tiers import chunks_of
 from node.store import Put
 from node.store.chunks.files import ChunkFiles
@@ -155,7 +155,8 @@ def restore_home(
     progress: Callable[[int, int], None],
 ) -> tuple[RestoreChoice, BackupRestoreResult]:
     """Choose a snapshot and restore it. Doubts about the choice go to `warn` first. Raises CommandError."""
-    with DestinationLocks(store, DestinationKey.of(opened.secrets), None, append_only=request.append_only).reading():
+    locks = DestinationLocks(store, DestinationKey.of(opened.secrets), None, append_only=request.append_only)
+    with locks.reading(target.path):
         try:
             catalog = read_catalog(store, opened.secrets, warn)
             choice = _choice(request, catalog, target)
@@ -171,16 +172,14 @@ def restore_home(
                 chunks=request.chunks,
                 all_here=request.all_here,
                 unanswered=_describe_restore(catalog, snapshot, request),
+                replaces_original=request.replaces_original,
+                append_only=request.append_only,
             )
         except ObjectChangedError:
             warn("a snapshot is damaged: choose another from `lucid-node backup list` with --snapshot")
             raise
     for warning in restored.warnings:
         warn(warning)
-    with explain_os_errors(f"{target.backups} cannot be written"):
-        answer_trial(target.backups, replaces_original=request.replaces_original)
-    if request.append_only:
-        mark_append_only(target.backups, key_at(target.backups, store.title))
     message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
     queue_alert(target, Alert("HomeRestored", message, Severity.INFO))
     return choice, restored
@@ -235,6 +234,8 @@ def restore(
     chunks: bool = True,
     all_here: bool = False,
     unanswered: UnansweredRestore | None = None,
+    replaces_original: bool | None = None,
+    append_only: bool = False,
 ) -> BackupRestoreResult:
     """Restore a snapshot into a data directory, or resume an interrupted restore.
 
@@ -248,8 +249,11 @@ def restore(
         )
         records = restore_records(home, opened.secrets, backend, copy)
         locator = ChunkLocator(backend, opened.secrets)
-        receipt = BackupReceipt(backend.title, records.copy.at, with_recordings=records.with_recordings)
+        receipt = BackupReceipt(
+            backend.title, records.copy.at, append_only=append_only, with_recordings=records.with_recordings
+        )
         result = BackupRestoreResult(0, 0, 0, ())
+        last_started = 0
         if has_store(home.store):
             with read_only(home.store) as reader:
                 if chunks:
@@ -258,6 +262,7 @@ def restore(
                     )
                 present = frozenset(sessions_in(reader, "sessions") - sessions_in(reader, DELETIONS))
                 count = reader.count("sessions")
+                last_started = max((opened_at(opening) for _, opening in reader.scan("sessions")), default=0)
                 lost = sorted(f"records of session {one.hex()} are lost" for one in sessions_missing_records(reader))
                 result = replace(result, sessions=count, deleted=count - len(present), faults=(*result.faults, *lost))
                 receipt = replace(receipt, complete=locator.complete_sessions(reader), present=present)
@@ -275,12 +280,16 @@ def restore(
         if imported is not None and imported.era > eras.era:
             eras = imported
         write(home.eras, opened.secrets.identity, replace(eras, has_signed=True))
-        begin_trial(home.backups, replace(unanswered or UnansweredRestore(), destination=known.key))
+        begin_trial(
+            home.backups, replace(unanswered or UnansweredRestore(), destination=known.key, last_started=last_started)
+        )
+        # A usable directory cannot be restored again, so it must have the answer by then.
+        answer_trial(home.backups, replaces_original=replaces_original)
         durable.replace(home.vault, opened.vault)
         if opened.is_stored:  # a vault that is newer than every backup counts as not backed up
             os.utime(home.vault, ns=(receipt.made * 1_000_000,) * 2)
         durable.replace(home.version, records.version, 0o644)
-        home.restoring.unlink()
+        durable.remove(home.restoring)
     except NoSpaceError as error:
         raise UnavailableError(str(error)) from error
     except OSError as error:

@@ -63,7 +63,9 @@ def review_origin(secrets: Secrets, eraser: DestinationEraser, known: Destinatio
     save_divergence(known, has_diverged=bool(withheld))
     restore = load_unanswered(state)
     restored = 0 if restore is None else max(1, restore.at)
-    return Origin(os.uname().nodename, is_trial(state), bool(withheld), restored, str(state.parent.resolve()))
+    # A restore must prefer a snapshot in which the original's sessions are not deleted.
+    counts_as_trial = is_trial(state) or bool(eraser.kept())
+    return Origin(os.uname().nodename, counts_as_trial, bool(withheld), restored, str(state.parent.resolve()))
 
 
 def notice_replacement(eraser: DestinationEraser, known: DestinationCache) -> list[str]:

@@ -46,7 +46,7 @@ from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.exits import CommandError, reason
 from node.home.layout import RecordPaths
-from node.home.trial_restore import TRIAL_NOTICE, is_assumed_replacement, is_trial, may_erase_backups
+from node.home.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_assumed_replacement, is_trial, may_erase_backups
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.objectstore.versions import UNTIL_EXPIRED
@@ -215,6 +215,7 @@ def back_up(
         if options.init:
             refuse_empty_mount_point(paths, store)
         warnings = identify(known, secrets, init=options.init)
+        warnings += known.drop_unreadable_claims()
         stack.enter_context(locks.writing())
         new_eraser = partial(DestinationEraser, store, secrets, reader, known, locks)
 
@@ -227,7 +228,7 @@ def back_up(
             check_may_back_up(eraser, known)
             was_replacement = is_assumed_replacement(paths.state)
             origin = review_origin(secrets, eraser, known)
-            if was_replacement and origin.is_trial:
+            if was_replacement and is_trial(paths.state):
                 warnings.append(ORIGINAL_IS_BACK)
             warnings.extend(notice for notice in notice_replacement(eraser, known) if notice not in warnings)
             may_erase, has_network = may_erase_backups(paths.state), source.sessions.network_file.exists()
@@ -270,7 +271,8 @@ def _make_room(run: _Run, collected: _Collected | None, new_eraser: Callable[[],
     """Prune, and apply the pending deletions. Expired snapshots go only if the small files were found intact."""
     expendable = _expired(run) if collected is not None and not collected.file_problems else set()
     with suppress(DeleteRefusedError, LockedError):  # the full disk is the failure to report
-        prune_without_snapshot(new_eraser().catalog, run.locks, expendable, run.reader)
+        eraser = new_eraser()
+        prune_without_snapshot(eraser.catalog, run.locks, expendable - eraser.needed_snapshots(expendable), run.reader)
         eraser = new_eraser()
         eraser.announce(append_only=False)
         if eraser.is_pending:
@@ -455,8 +457,9 @@ def _write_snapshot(run: _Run, copy: HomeCopy, formers: list[SnapshotSeries]) ->
         if run.catalog.names(former) and not run.store.names(former.rotated):
             former.put(run.store, former.rotated, b"")
     run.locks.confirm()
-    name = run.series.write(run.store, copy, "".join(run.catalog.names()[-1:]))
-    run.known.claim([name])
+    last = "".join(run.catalog.names()[-1:])
+    run.known.claim([run.series.next_name(copy.at, last)])  # first, or a crash leaves it as another machine's
+    name = run.series.write(run.store, copy, last)
     run.known.save_snapshot(name, copy)
     run.catalog.readable[name] = StoredSnapshot(run.series, name, copy)
     return name
@@ -498,7 +501,8 @@ def _remove_unneeded(run: _Run, listed: _Listed, collected: _Collected, pruner: 
     expired = _expired(run)
     if collected.file_problems:
         expired &= _with_same_file_problems(run, collected.file_problems)
-    pruner.remove_snapshots(sorted(expired & covered))
+    expired &= covered
+    pruner.remove_snapshots(sorted(expired - run.eraser.needed_snapshots(expired)))
     pruner.sweep(run.series, collected.uploader.stored)
     run.eraser.erase(listed.chunks if collected.recordings.may_hold_deleted or run.eraser.is_pending else {})
     # An interrupted run leaves no cached listing.
@@ -541,7 +545,7 @@ def _retire_former_series(
     for former in list(listed.chunks)[1:]:
         names = {name for name in run.catalog.names(former) if name in run.catalog.readable}
         retired.discard(former.name)
-        if run.eraser.held or collected.file_problems:  # their only copies may be under this key
+        if run.eraser.held or run.eraser.kept() or collected.file_problems:  # their only copies may be under this key
             continue
         if names <= covered & written and pruner.retire(former, collected.recordings, with_vault=stored.has_vault):
             retired.add(former.name)
@@ -561,6 +565,8 @@ def _describe_unerased(eraser: DestinationEraser, recordings: RecordingBackup) -
         yield f"{format_count(len(versioned), 'deleted session')} may stay at {title} until {UNTIL_EXPIRED}"
     if held := len(eraser.held):
         yield f"{format_count(held, 'deleted session')} will stay at {title} while another machine has a legal hold"
+    elif kept := len(eraser.kept()):
+        yield f"{title} keeps {format_count(kept, 'deleted session')}: each stays until {UNTIL_REPLACED}"
     elif count := recordings.count_deleted():
         yield f"{format_count(count, 'chunk')} of deleted sessions will stay at {title} until a backup may delete"
 

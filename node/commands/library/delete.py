@@ -148,10 +148,11 @@ def _format_plans(plans: list[PlannedDeletion], home: Home) -> Iterator[str]:
             what = f"was deleted at {format_time(plan['deletion']['at'])}"
         yield f"  {plan['session'][:12]}  {format_time(plan['started'])}  {what}{label}"
     if any(plan["deletion"] is None for plan in plans):
-        reaches_replicas = home.network.exists() and not is_unconfirmed(home.backups)
-        where = "here, in backups and on storage nodes" if reaches_replicas else "here and in backups"
+        where = "here, in backups and on storage nodes" if home.network.exists() else "here and in backups"
         if is_trial(home.backups):
             where = "but only in this trial restore"
+        elif is_unconfirmed(home.backups):
+            where = "here and in backups, except that backups keep the sessions from before the restore"
         yield f"The recording, audit trail, label, notes and bookmarks will be deleted permanently, {where}."
 
 

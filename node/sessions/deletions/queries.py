@@ -4,16 +4,19 @@ The tables are written by node/sessions/deletions/deletion, node/sessions/deleti
 node/sessions/storage/orphans.
 """
 
+from collections.abc import Iterable
 from contextlib import nullcontext
+from pathlib import Path
 from typing import Final
 
 from consensus.encoding import decode
 from consensus.ids import SessionId
 from node.home.layout import RecordPaths
+from node.home.trial_restore import is_declared_trial, is_unconfirmed, load_unanswered
 from node.sessions.calls import SessionRow
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT
 from node.sessions.read_home import open_for_reading
-from node.sessions.records import HOLDS, RowSource, sessions_in
+from node.sessions.records import HOLDS, RowSource, opened_at, sessions_in
 from node.store import Store
 from node.store.reading import Reader, has_store
 from node.text.console import format_count, size
@@ -40,6 +43,30 @@ def read_deleted(paths: RecordPaths) -> set[SessionId]:
     """Return the deleted sessions of a data directory, which may have no store yet. Raises CommandError."""
     with open_for_reading(paths) if has_store(paths.store) else nullcontext() as reader:
         return sessions_in(reader, DELETIONS)
+
+
+def kept_for_original(backup_state: Path, reader: Reader | None, sessions: Iterable[SessionId]) -> set[SessionId]:
+    """Return those sessions whose deletion reaches the backups only once the owner confirms a restored directory."""
+    restore = load_unanswered(backup_state)
+    if restore is None:
+        return set(sessions if is_declared_trial(backup_state) else ())
+    if restore.withheld is None or reader is None:
+        return set(sessions)
+    deleted_in_trial = set(restore.withheld)
+    return {
+        session
+        for session in sessions
+        if session.hex() in deleted_in_trial
+        or not restore.precedes(opened_at(reader.get("sessions", (session,)) or b""))
+    }
+
+
+def read_kept_deletions(backup_state: Path, paths: RecordPaths) -> set[SessionId]:
+    """Return the deleted sessions that the backups keep for the original. Raises CommandError."""
+    if not is_unconfirmed(backup_state) or not has_store(paths.store):
+        return set()
+    with open_for_reading(paths) as reader:
+        return kept_for_original(backup_state, reader, sessions_in(reader, DELETIONS))
 
 
 def due_sessions(reader: Reader) -> set[SessionId]:

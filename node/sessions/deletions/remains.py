@@ -9,18 +9,19 @@ from node.backup_destinations.registry import keeps_old_versions, load_receipts,
 from node.home.trial_restore import (
     REPLACE_COMMAND,
     UNTIL_REPLACED,
-    earlier_deletions,
     is_restored,
     is_trial,
     is_unconfirmed,
 )
 from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions import parts
+from node.sessions.deletions.queries import kept_for_original
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import load
 from node.store.integrity import COMPACTION_REQUEST, DATA
+from node.text.console import format_count
 
 PERMANENTLY: Final = "permanently"
 ENCRYPTED_COPY: Final = "encrypted copy"
@@ -59,13 +60,25 @@ def find_remains(
         until = "until each is online and learns of the deletion"
         remains.append(Remainder("replicas", ENCRYPTED_COPY, "storage nodes and your other devices", until))
     if is_unconfirmed(backup_state):
-        is_local = is_trial(backup_state) or not earlier_deletions(backup_state).isdisjoint(sessions)
-        kept = ("backup", *_KEPT_UNTIL_CONFIRMED) if is_local else _KEPT_UNTIL_CONFIRMED
-        until = f"until {UNTIL_REPLACED}{' (this is a trial restore)' if is_trial(backup_state) else ''}"
-        remains = [one._replace(until=until) if one.kind in kept else one for one in remains]
+        remains = [*_until_confirmed(local, backup_state, sessions, remains)]
     if is_trial(backup_state):
         remains.append(Remainder("trial", "the session", "the original data directory", "until you delete it there"))
     return [*remains, Remainder("exports", "exported files", "wherever you put them", "until you delete them")]
+
+
+def _until_confirmed(
+    local: LocalSessions, backup_state: Path, sessions: Collection[SessionId], remains: Sequence[Remainder]
+) -> Iterator[Remainder]:
+    """Yield what remains in a restored data directory whose owner has not said that it replaces the original."""
+    with open_for_reading(local.records) as reader:
+        kept = kept_for_original(backup_state, reader, sessions)
+    until = f"until {UNTIL_REPLACED}{' (this is a trial restore)' if is_trial(backup_state) else ''}"
+    kinds = ("backup", *_KEPT_UNTIL_CONFIRMED) if kept else _KEPT_UNTIL_CONFIRMED
+    yield from (one._replace(until=until) if one.kind in kinds else one for one in remains)
+    copies = possible_copies(backup_state, load_receipts(backup_state), kept)
+    if names := sorted({session.hex()[:12] for copy in copies for session in copy.present}):
+        what = f"{format_count(len(names), 'session')} ({', '.join(names)})"
+        yield Remainder("unconfirmed", what, "the original's backups", until)
 
 
 def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator[Remainder]:

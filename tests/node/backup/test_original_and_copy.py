@@ -41,6 +41,7 @@ class Pair:
         self.original = move_away(machine)
         self.live = {"original": recorded, "copy": [*recorded]}
         self.deleted_by_original = set()
+        self.chunks = [*machine.to[1].glob("*/chunks/*/*")]
         self.has_original_written = self.was_assumed = False
 
     def play(self, actions) -> None:
@@ -60,6 +61,9 @@ class Pair:
                 self._back_up_original()
             elif verb.startswith("backs up"):
                 self._back_up_copy(is_manual=verb == "backs up")
+            assert sum(not file.exists() for file in self.chunks) <= len(self.deleted_by_original), (
+                "the copy has erased"
+            )
 
     def _check_answer(self) -> None:
         is_assumed = is_assumed_replacement(self.copy.home.backups)
@@ -115,11 +119,7 @@ def refuse(*_):
 
 
 FAULTS = {
-    "tombstones are permanent": (
-        "deletions.eraser.is_assumed_replacement",
-        lambda _: False,
-        "original's backup lacks",
-    ),
+    "the original's sessions are erased": ("deletions.eraser.kept_for_original", lambda *_: set(), "has erased"),
     "a living original is overlooked": ("deletions.replacement._sign_of_life", lambda *_: "", "answer is wrong"),
     "the copy stops backing up": ("runs.create.check_may_back_up", refuse, "got no backup"),
 }

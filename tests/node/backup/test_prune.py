@@ -2,14 +2,18 @@
 
 import shutil
 import time
+from itertools import count
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
 from node.backup_destinations.repository import SnapshotSeries
+from node.exits import UnavailableError
+from node.objectstore.backends import DirectoryObjectStore
 from tests.node.backup.fake_s3 import FakeS3, Reply, Request, error, etag
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
+from tests.torn_writes import torn_ends
 
 pytestmark = pytest.mark.component
 DAY_NS = 86_400 * 10**9
@@ -185,3 +189,51 @@ def test_backups_are_complete_without_delete_permission(cloud: Machine, server: 
     server.intercept = lambda _request: None  # an administrator's credentials
     assert cloud.backup("--chunks", "--no-append-only")[::2] == (0, "")
     assert [sum(part in name for name in server.objects) for part in ("/copies/", "/chunks/", "locks/")] == [1, 1, 0]
+
+
+def test_torn_list_of_own_snapshots_is_reported_once_and_loses_no_name(machine: Machine) -> None:
+    machine.backup()
+    (file,) = machine.home.backups.glob("written-*")
+    record = file.read_bytes()
+    for end in torn_ends(record, record):
+        file.write_bytes(file.read_bytes() + end)
+        code, _, stderr = machine.backup()
+        assert (code, "unreadable byte" in stderr) == (0, True)
+    assert "unreadable" not in machine.backup().stderr
+    assert len(set(file.read_text().split())) == len(torn_ends(record, record)) + 2
+
+
+@pytest.mark.parametrize("work", ["backup", pytest.param("new key", marks=pytest.mark.long), "forget"])
+def test_run_that_stops_after_any_change_is_completed_by_the_next(machine: Machine, disk: Path, work: str) -> None:
+    machine.home.write_settings({"backup_days": 1, "backup_weeks": 0, "backup_months": 0})
+    session = machine.record()
+    machine.backup()
+    words = ("forget", "--before", "now") if work == "forget" else ()
+    if work == "new key":
+        machine.run("keys", "rotate")
+    elif work == "forget":
+        machine.clone("twin").backup()
+    saved = {path: shutil.copytree(path, disk.with_name(f"saved-{path.name}")) for path in (disk, machine.path)}
+
+    def stopping(method, changes, allowed):
+        def change(self, name, *data):
+            if (number := next(changes)) <= allowed:
+                method(self, name, *data)
+            if number >= allowed:
+                raise UnavailableError("the power is off")
+
+        return change
+
+    for allowed in count():
+        for path, copy in saved.items():
+            shutil.rmtree(path)
+            shutil.copytree(copy, path)
+        changes = count()
+        broken = {name: stopping(getattr(DirectoryObjectStore, name), changes, allowed) for name in ("put", "remove")}
+        with patch.multiple(DirectoryObjectStore, **broken):
+            if machine.backup(*words).code == 0:
+                break
+        assert machine.backup(*words).code == 0
+        left = [len([*disk.glob(pattern)]) for pattern in ("*/copies/*", "*/chunks/*/*", "locks/*/*")]
+        assert (left, machine.restore(f"new-{allowed}")[1].plays(session)) == ([1, 1, 0], True), allowed
+    assert allowed > 2

@@ -2,7 +2,7 @@
 
 import io
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 import trio
@@ -11,7 +11,9 @@ from consensus.ids import Digest, SessionId
 from node.alerts import Alert, load_alerts, queue_alert
 from node.alerts.state import HealthState, load_health_state, store_health_state
 from node.backup.restores.trial import replace_original
-from node.backup.upkeep_jobs import back_up_job
+from node.backup.upkeep import ERASURE
+from node.backup.upkeep_jobs import back_up_job, erasure_job
+from node.backup_destinations.registry import load_receipts
 from node.cli import main
 from node.health.check_home import check_backup
 from node.health.lost_files import find_losses
@@ -27,9 +29,10 @@ from node.sessions.storage.offload import ChunkOffloader
 from node.sessions.storage.tiers import offload_settings
 from node.store import Put
 from node.text.console import Console
+from pipeline import durable
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import Cause
-from tests.node.backup.machines import Machine, files_in, move_away, swap
+from tests.node.backup.machines import Machine, clock_off_by, files_in, move_away, swap
 
 pytestmark = pytest.mark.component
 
@@ -102,8 +105,7 @@ def test_script_without_an_answer_carries_on(machine: Machine, trial: Machine, s
     if mode == "--no-append-only":
         assert trial.backup("forget", "--before", "now").result["forgotten"] == 1
     assert trial.run("delete", session, "--yes").code == 0
-    assert bool([*disk.glob("*/chunks/*/*")]) == (mode == "--append-only")
-    assert not trial.restore("first")[1].plays(session)
+    assert trial.restore("first")[1].plays(session)
     later = trial.record()
     assert trial.backup(mode).code == 0
     outcome, restored = trial.restore("second")
@@ -135,12 +137,68 @@ def test_implied_answer_keeps_earlier_deletions(machine: Machine, trial: Machine
     move_away(machine)
     trial.run("delete", session, "--yes")
     code, _, stderr = trial.backup()
-    assert (code, "1 session that it deleted earlier" in stderr) == (0, True)
+    assert (code, "keeps 1 deleted session" in stderr) == (0, True)
     assert trial.backup("forget", "--before", "now", "--force").code == 1
     assert trial_findings(trial) == ["backup.trial_undecided"]
     assert trial.restore("old", "--trial", "--snapshot", first)[1].plays(session)
     assert trial.run("backup", "replace-original", "--yes").result == {"was_trial": True, "deleted": [session]}
     assert ([*disk.glob("*/chunks/*/*")], trial_findings(trial)) == ([], [])
+
+
+@pytest.mark.parametrize("rotates", [False, True])
+def test_pruning_keeps_the_last_snapshot_with_a_session_of_the_original(machine, trial, session, rotates) -> None:
+    move_away(machine)
+    assert trial.backup().code == 0
+    assert trial.backup("forget", "--before", "now").result["forgotten"] == 1
+    trial.run("delete", session, "--yes")
+    if rotates:
+        assert trial.run("keys", "rotate").code == 0
+    assert [trial.backup().code for _ in range(2)] == [0, 0]
+    assert (trial.backup("forget", "--before", "now", "--force").code, len(trial.snapshots())) == (1, 2)
+    assert trial.backup("check").code == 0
+    assert trial.restore("new")[1].plays(session)
+
+
+def test_assumed_replacement_erases_only_its_own_sessions(machine: Machine, disk: Path) -> None:
+    with clock_off_by(60):
+        inherited = machine.record()
+    machine.backup()
+    copy = machine.at("copy")
+    machine.backup("restore", copy.path, "--keys", machine.home.vault)
+    move_away(machine)
+    with clock_off_by(120):
+        own = copy.record()
+        assert copy.backup().code == 0
+        remains = copy.run("delete", own, inherited, "--yes").result["remains"]
+    assert [row["what"] for row in remains if row["kind"] == "unconfirmed"] == [f"1 session ({inherited[:12]})"]
+    _, new = copy.restore("new")
+    assert (new.plays(inherited), new.plays(own), len([*disk.glob("*/chunks/*/*")])) == (True, False, 1)
+
+
+def test_confirmation_makes_the_erasure_due(machine: Machine, trial: Machine, session: str, disk: Path) -> None:
+    move_away(machine)
+    trial.backup()
+    trial.run("delete", session, "--yes")
+    inputs = Mock(home=trial.home, sessions={"deleted": 1})
+    before = ERASURE.trigger(inputs)
+    replace_original(trial.home.backups)  # all that the web UI does, or a command that is cut off
+    assert ERASURE.trigger(inputs) != before
+    erasure_job(trial.home, trial.secrets)
+    assert not [*disk.glob("*/chunks/*/*")]
+
+
+def test_restore_that_is_cut_off_at_its_end_has_its_answer(machine: Machine, session: str) -> None:
+    remove = durable.remove
+
+    def cut(file: Path) -> None:
+        if file == machine.at("new").home.restoring:
+            raise KeyboardInterrupt
+        remove(file)
+
+    with patch.object(durable, "remove", cut):
+        outcome, new = machine.restore("new", "--trial", "--append-only")
+    assert (outcome.code != 0, trial_findings(new), new.plays(session)) == (True, ["backup.trial"], True)
+    assert load_receipts(new.home.backups)[0].append_only
 
 
 @pytest.mark.parametrize("content", [b"", b"garbled"], ids=["of release 0.5.0", "damaged"])
@@ -204,18 +262,23 @@ def test_network_and_external_storage_wait_too(trial: Machine, session: str, tmp
             ).run_once()
             if not joins_later:
                 home.network.touch()
-            index, host = Annotations(opened.store, opened.chunks, trial.secrets), AsyncMock()
-            deletions = SessionDeleter(opened.library, index, wall_ms)
-            worker = DeletionWorker(host, deletions, Mock(), Mock())
+            index = Annotations(opened.store, opened.chunks, trial.secrets)
             await opened.store.commit([Put(LEAVING, (replica,), b"")])
-            await deletions.delete(SessionId(bytes.fromhex(session)), Cause.RETENTION)
-            home.network.touch()
-            for is_erased in (False, True):
+            await SessionDeleter(opened.library, index, wall_ms).delete(
+                SessionId(bytes.fromhex(session)), Cause.RETENTION
+            )
+        home.network.touch()
+        host = AsyncMock()
+        for is_erased in (False, True):  # each after a restart
+            async with open_for_writing(home, home.config(), trial.secrets) as opened:
+                index = Annotations(opened.store, opened.chunks, trial.secrets)
+                await index.prepare()
+                worker = DeletionWorker(host, SessionDeleter(opened.library, index, wall_ms), Mock(), Mock())
                 assert await worker.release() == is_erased
                 await opened.remove_offloaded()
                 assert (index.has_deletions(), not files_in(external / "chunks")) == (is_erased, is_erased)
-                replace_original(home.backups)
-            host.request.assert_awaited_once_with(WithdrawChunk(replica))
+            replace_original(home.backups)
+        host.request.assert_awaited_once_with(WithdrawChunk(replica))
 
     trio.run(delete_and_replace)
 
