@@ -225,17 +225,22 @@ def _unmet(result: VerificationResult) -> str:
             return f"Required: anchored as {level}. It is not: {why}."
 
 
+def _print_faults(result: VerifyResult, console: Console) -> None:
+    verdict = result.checks.verdict
+    subject = "Excerpt with " if result.packaging and result.packaging.is_excerpt else ""
+    console.say(f"NOT VALID: {subject}{format_count(len(verdict.faults), 'fault')}")
+    for fault in verdict.faults[:50]:
+        console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
+    if (loss := describe_unsealed_loss(verdict)) is not None:
+        console.say(loss)
+        _print_session(result.checks, console)
+
+
 def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Console) -> None:
     checks = result.checks
     verdict = checks.verdict
     if not verdict.valid:
-        subject = "Excerpt with " if result.packaging and result.packaging.is_excerpt else ""
-        console.say(f"NOT VALID: {subject}{format_count(len(verdict.faults), 'fault')}")
-        for fault in verdict.faults[:50]:
-            console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
-        if (loss := describe_unsealed_loss(verdict)) is not None:
-            console.say(loss)
-            _print_session(checks, console)
+        _print_faults(result, console)
         return
     _print_objections(result, console)
     is_page_suspect = result.page is not None and not result.page.is_released
