@@ -33,7 +33,7 @@ LINT_CHECKS: Final = (
 BENCH_NEEDS: Final = {
     **dict.fromkeys(("startup", "consensus", "evm", "proofs", "payroll", "netsim", "office"), ("dev",)),
     **dict.fromkeys(("tier", "largestore", "largebackup", "sessions"), ("dev",)),
-    **dict.fromkeys(("economy", "engines", "example", "lookup"), ("dev",)),
+    **dict.fromkeys(("capacity", "economy", "engines", "example", "lookup"), ("dev",)),
     **dict.fromkeys(("blocks", "idle", "transfer"), ("dev", "run")),
     **dict.fromkeys(("agree", "chain", "club", "decade", "disk", "join", "payday", "striping", "tor"), ("dev", "run")),
     "gossip": ("dev", "run", "js=tests/interop", "libp2p"),

@@ -390,6 +390,11 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         "network.invalid": Advice(
             "The network file is damaged, or your settings conflict with it.", _FOLLOW_DETAILS, stops=True
         ),
+        "network.crowded": Advice(
+            "The network is close to a limit of its growth.",
+            "Agree with the other members on a second network for further members or recordings.",
+            "/network",
+        ),
         "network.none": Advice(
             "This computer has joined no network, so only backups protect its recordings.",
             "If you want other members to keep copies, join a network.",

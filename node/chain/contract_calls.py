@@ -15,6 +15,10 @@ from node.ethereum.abi import encode
 
 CHUNKS_MOST: Final = 50
 """The maximum number of commitments per call."""
+OPEN_GAS: Final = 75_000
+HEAD_GAS: Final = 45_000
+CLOSE_GAS: Final = 60_000
+CLAIM_GAS: Final = 45_000
 
 
 class Order(NamedTuple):
@@ -43,17 +47,17 @@ class VoterEntry(NamedTuple):
 
 def open_session(uuid: bytes, ephemeral: bytes, policy: bytes) -> Order:
     """Build a call that opens a session owned by the sender."""
-    return _order("LucidAnchors", "open", 75_000, uuid, ephemeral, policy)
+    return _order("LucidAnchors", "open", OPEN_GAS, uuid, ephemeral, policy)
 
 
 def anchor_head(session: SessionId, number: int, head: Digest) -> Order:
     """Build a call that records an open session's head (its signature over all chunks so far) on the chain."""
-    return _order("LucidAnchors", "head", 45_000, session, number, head)
+    return _order("LucidAnchors", "head", HEAD_GAS, session, number, head)
 
 
 def close_session(session: SessionId, manifest: Digest, root: Digest, chunks: int, heads: int) -> Order:
     """Build a call that permanently closes a session."""
-    return _order("LucidAnchors", "close", 60_000, session, manifest, root, chunks, heads)
+    return _order("LucidAnchors", "close", CLOSE_GAS, session, manifest, root, chunks, heads)
 
 
 def mint(payout: BlockReward, timestamp: int, siblings: Sequence[bytes]) -> Order:
@@ -91,17 +95,22 @@ def _list_fields(commitment: ListCommitment) -> tuple[int, Digest, int]:
 def commit_chunks(session: SessionId, first: int, chunks: Sequence[Commitment]) -> Order:
     """Build a call that commits to a session's next chunks (at most CHUNKS_MOST), starting at index `first`."""
     listed = [(chunk.chunk, chunk.size, list(chunk.roots)) for chunk in chunks]
-    return _order("LucidChunkStore", "commit", 80_000 + 10_000 * len(chunks), session, first, listed)
+    return _order("LucidChunkStore", "commit", commit_gas(len(chunks)), session, first, listed)
+
+
+def commit_gas(chunks: int) -> int:
+    """Return the gas limit of a call that commits to so many chunks."""
+    return 80_000 + 10_000 * chunks
 
 
 def hold_chunks(session: SessionId, first: int, bits: int, replica: int) -> Order:
     """Build a call declaring that the sender holds a replica of chunk `first` + i for each bit i set in `bits`."""
-    return _order("LucidChunkStore", "hold", 45_000, session, first, bits, replica)
+    return _order("LucidChunkStore", "hold", CLAIM_GAS, session, first, bits, replica)
 
 
 def show_replica(session: SessionId, number: int, replica: int, holder: Address) -> Order:
     """Build a call attesting that a storage node showed the sender part of its replica of a chunk."""
-    return _order("LucidChunkStore", "probe", 45_000, session, number, replica, holder, True)
+    return _order("LucidChunkStore", "probe", CLAIM_GAS, session, number, replica, holder, True)
 
 
 def pay(to: Address) -> Order:

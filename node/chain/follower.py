@@ -293,7 +293,7 @@ class Chain:
             await self.executor.follow(name)
         whose = [*{*self.mempool.senders, self._account}]
         accounts = dict(zip(whose, await self.executor.accounts(name, whose), strict=True))
-        self.mempool.settle(accounts)
+        self.mempool.settle(accounts, head.slot)
         lucid = await self.executor.lucid(name, self._account)
         self.balance = AccountBalance(self._account, accounts[self._account].wei, lucid)
         self._notify_mempool_state()

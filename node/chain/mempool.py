@@ -8,13 +8,14 @@ node.
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Address
+from node.chain.block_space import SUSTAINED_GAS, RecentBlocks, is_anchor, is_claim
 from node.chain.execution.genesis import GAS_LIMIT
 from node.chain.execution.transactions import Transaction
 
@@ -30,6 +31,21 @@ BLOCK_BYTES: Final = 250_000
 """Transaction bytes per block. A payload holds 400,000 bytes (consensus/blocks/block), and its session events add at
 most half the size of the transactions.
 """
+ROUND_GAS: Final = 500_000
+"""At equal tips, each account gets this much of a block before any gets more."""
+
+
+class _Turn(NamedTuple):
+    """A transaction's place in a block. The lowest comes first."""
+
+    negated_tip: int
+    round: int
+    calls_before_anchor: int
+    """0 for an anchor. The calls with earlier nonces inherit its urgency, because it cannot pass them."""
+    arrival: int
+    """When it arrived, or its account last took more than a round's gas. A long queue thus gains nothing by age."""
+    sender: Address
+    nonce: int
 
 
 class DuplicateTransactionError(LucidError):
@@ -45,6 +61,8 @@ class Mempool:
         self._accounts: dict[Address, tuple[int, int]] = {}
         """Each known sender's nonce and balance."""
         self._bytes = 0
+        self._arrivals: dict[bytes, int] = {}
+        self.recent = RecentBlocks()
         self.taken = 0
         """The total number of transactions ever added."""
         self._last: deque[bytes] = deque(maxlen=MOST)
@@ -109,30 +127,46 @@ class Mempool:
         self._waiting.setdefault(transaction.sender, {})[transaction.nonce] = transaction, data
         self._hashes[transaction.hash] = data
         self._bytes += len(data)
+        self._arrivals[transaction.hash] = self.taken
         self.taken += 1
         self._last.append(transaction.hash)
         self._make_room()
 
     def _make_room(self) -> None:
-        """While the pool is over its limits, evict the highest nonce of the account that pays least."""
+        """While the pool is over its limits, evict the highest nonce of the account that pays least, or has most."""
         while len(self._hashes) > MOST or self._bytes > MOST_BYTES:
             last = {sender: mine[max(mine)][0] for sender, mine in self._waiting.items()}
             worst = min(
                 last.values(),
-                key=lambda transaction: (transaction.sender in self._accounts, transaction.tip, transaction.hash),
+                key=lambda transaction: (
+                    transaction.sender in self._accounts,
+                    transaction.tip,
+                    -len(self._waiting[transaction.sender]),
+                    is_anchor(transaction),
+                    transaction.hash,
+                ),
             )
             self._drop(worst.sender, worst.nonce)
 
     def _drop(self, sender: Address, nonce: int) -> None:
         transaction, data = self._waiting[sender].pop(nonce)
-        del self._hashes[transaction.hash]
+        del self._hashes[transaction.hash], self._arrivals[transaction.hash]
         self._bytes -= len(data)
         if not self._waiting[sender]:
             del self._waiting[sender]
 
-    def settle(self, accounts: Mapping[Address, tuple[int, int]]) -> None:
+    def settle(self, accounts: Mapping[Address, tuple[int, int]], slot: int = 0) -> None:
         """Set each account's nonce and balance at a new head, and drop included or unaffordable transactions."""
         self._accounts = dict(accounts)
+        included = [
+            transaction
+            for sender, (following, _) in accounts.items()
+            for transaction, _ in self._waiting.get(sender, {}).values()
+            if transaction.nonce < following
+        ]
+        self.recent.add(slot, included)
+        for sender in {transaction.sender for transaction in included if transaction.gas > ROUND_GAS}:
+            self._arrivals |= {pending.hash: self.taken for pending, _ in self._waiting[sender].values()}
         for sender in self.senders:
             self._drop_stale(sender)
 
@@ -166,30 +200,48 @@ class Mempool:
             nonce += 1
         return nonce
 
+    def has_room_for_claim(self, sender: Address) -> bool:
+        """Return whether an account can give a storage claim a nonce without holding up its next anchor."""
+        return len(self._waiting.get(sender, ())) < (1 if self.recent.is_full else ACCOUNT_MOST // 2)
+
     def best(self, base_fee: int, without: Iterable[Address] = ()) -> list[bytes]:
-        """Select transactions for the next block, highest tip first and in nonce order, excluding senders `without`."""
+        """Select transactions for the next block, by their turns and in nonce order, excluding senders `without`."""
         chosen: list[bytes] = []
         room = BLOCK_BYTES
         gas = GAS_LIMIT
         skipped = set(without)
-        ready = [
-            (-_effective_tip(mine[nonce][0], base_fee), sender, nonce)
-            for sender, (nonce, _) in self._accounts.items()
-            if sender not in skipped and nonce in (mine := self._waiting.get(sender, {}))
-        ]
+        turns = {sender: self._turns(sender, base_fee) for sender in self._accounts if sender not in skipped}
+        ready = [turn for of_sender in turns.values() if (turn := next(of_sender, None))]
         heapify(ready)
         while ready:
-            _, sender, nonce = heappop(ready)
-            transaction, data = self._waiting[sender][nonce]
-            if transaction.fee < base_fee or len(data) > room or transaction.gas > gas:
+            turn = heappop(ready)
+            transaction, data = self._waiting[turn.sender][turn.nonce]
+            can_wait = is_claim(transaction) and turn.calls_before_anchor >= ACCOUNT_MOST
+            kept_free = GAS_LIMIT - SUSTAINED_GAS if can_wait and chosen else 0
+            if transaction.fee < base_fee or len(data) > room or transaction.gas > gas - kept_free:
                 continue  # this account's later nonces must wait too
             chosen.append(data)
             room = room - len(data)
             gas = gas - transaction.gas
-            following = self._waiting[sender].get(nonce + 1)
-            if following is not None:
-                heappush(ready, (-_effective_tip(following[0], base_fee), sender, nonce + 1))
+            if following := next(turns[turn.sender], None):
+                heappush(ready, following)
         return chosen
+
+    def _turns(self, sender: Address, base_fee: int) -> Iterator[_Turn]:
+        """Yield the turns of a known account's executable transactions, in nonce order."""
+        mine = self._waiting.get(sender, {})
+        first = self._accounts[sender][0]
+        executable = [mine[nonce][0] for nonce in range(first, self.next_nonce(sender, first))]
+        anchors = [transaction.nonce for transaction in executable if is_anchor(transaction)]
+        gas = 0
+        for transaction in executable:
+            nonce = transaction.nonce
+            distance = next((anchor - nonce for anchor in anchors if anchor >= nonce), ACCOUNT_MOST)
+            if transaction.gas > ROUND_GAS:  # an anchor must not carry a call that fills the block
+                distance = ACCOUNT_MOST
+            tip = _effective_tip(transaction, base_fee)
+            yield _Turn(-tip, gas // ROUND_GAS, distance, self._arrivals[transaction.hash], sender, nonce)
+            gas += transaction.gas
 
 
 def _effective_tip(transaction: Transaction, base_fee: int) -> int:

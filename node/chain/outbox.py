@@ -179,6 +179,14 @@ class Outbox:
         """Return whether a call with this key has been queued, even if it is already final."""
         return self.status(key) is not None
 
+    def has_room_for_claim(self) -> bool:
+        """Return whether a storage claim may be queued now. Once it is, no later anchor can pass it."""
+        return self._chain.mempool.has_room_for_claim(self.address)
+
+    def commitment_interval(self, slot: int, copies: int) -> int | None:
+        """Return the slots between two committed chunks of a recording: 0 to commit all chunks, and None for none."""
+        return self._chain.mempool.recent.commitment_interval(slot, copies)
+
     def status(self, key: Key) -> CallStatus | None:
         """Return a call's status, or None if it was never queued."""
         if (status := self._statuses.get(key[0], {}).get(key)) is not None:

@@ -97,6 +97,7 @@ class StandaloneStatusApi:
             "chain": None,
             "account": None,
             "release": RELEASE,
+            "growth": [],
             "transactions_waiting": 0,
             "rpc": None,
             "peers": [],

@@ -19,6 +19,7 @@ from node.daemon.local_status import RELEASE
 from node.daemon.storage_services import StorageServices
 from node.exits import UnavailableError, UsageError
 from node.health import calls
+from node.health.growth import growth_limits
 from node.health.metrics import format_metrics
 from node.home.data_directory import Home, is_supervised
 from node.net.host import Host
@@ -139,6 +140,7 @@ class StatusApi:
             ),
             "account": _account(daemon.chain),
             "release": RELEASE,
+            "growth": _growth(daemon),
             "transactions_waiting": 0 if daemon.chain is None else len(daemon.chain.mempool),
             "rpc": local_status.service_addresses(daemon.rpc),
             "web": local_status.service_addresses(daemon.web),
@@ -274,6 +276,13 @@ def _offset(daemon: DaemonView, log: LogName) -> calls.LogOffset:
         "epoch": own[-1].epoch if own else 0,
         "entries": own[-1].seq + 1 if own else 0,
     }
+
+
+def _growth(daemon: DaemonView) -> list[calls.GrowthLimit]:
+    if daemon.chain is None:
+        return []
+    anchor_gas = daemon.chain.mempool.recent.anchor_gas(daemon.calendar.slot(daemon.host.clock.now()))
+    return growth_limits(daemon.chain.participant.head(), anchor_gas, daemon.calendar.hour_slots)
 
 
 def _account(chain: Chain | None) -> calls.OwnBalances | None:

@@ -55,6 +55,14 @@ class ServiceAddresses(TypedDict):
     onion: str | None
 
 
+class GrowthLimit(TypedDict):
+    """A limit of a network's growth."""
+
+    name: Annotated[str, "`decisions` on members, simultaneous `recordings` or registered `members`."]
+    used: Annotated[int, "The present number."]
+    limit: Annotated[int, "The highest number that works."]
+
+
 class TorSummary(TypedDict):
     """The state of the node's tor."""
 
@@ -131,6 +139,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     libp2p_addresses: NotRequired[Annotated[list[str], "The addresses with the peer ID, as libp2p dials them."]]
     chain: Annotated[ChainStatus | None, "Null if the network has no chain."]
     account: OwnBalances | None
+    growth: NotRequired[Annotated[list[GrowthLimit], "The first limits of the network's growth."]]
     transactions_waiting: Annotated[int, "Transactions in the mempool."]
     rpc: Annotated[ServiceAddresses | None, "The JSON-RPC server, if enabled."]
     web: Annotated[ServiceAddresses | None, "The web UI, if enabled."]

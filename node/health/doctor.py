@@ -21,6 +21,7 @@ from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
 from node.health.finality import adoption_findings, finality_findings, name_members
+from node.health.growth import growth_findings
 from node.health.isolation import ISOLATED, reaches_no_member
 from node.health.status import pending_settings_notice, restart_notice
 from node.home.data_directory import Home
@@ -150,6 +151,7 @@ def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Itera
     if status.get("identity_twice"):
         yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
     yield from _storage_findings(status)
+    yield from growth_findings(status.get("growth", ()))
     if "traffic" in status and (traffic := status["traffic"])["shedding"] != "none":
         yield Finding(
             "traffic.limited",

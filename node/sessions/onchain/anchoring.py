@@ -9,49 +9,41 @@ queried first. Only sessions of this node's accounts can be anchored. See docs/i
 
 A closed session from outside this network is anchored late, unless a former network has anchored it. It gets only the
 open and close calls, and so earns no reward.
-
-A chunk's number is its position in the commit order, because chunks of several streams are sealed in any order. A chunk
-must be committed before the seed that selects its storage nodes is known, so this happens during the session rather
-than at its end: one commit call per slot covers the new chunks, after their numbers have been stored.
 """
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 import trio
 
 from consensus.calendar import Timeline
 from consensus.encoding import MalformedError
-from consensus.ids import Digest, Millis, Network, SessionId
+from consensus.ids import Network, SessionId
 from consensus.records import unpack
+from node.chain.block_space import HEAD_SLOTS
 from node.chain.contract_calls import (
-    CHUNKS_MOST,
-    Commitment,
     Order,
     anchor_head,
     close_session,
-    commit_chunks,
     open_session,
     pay,
 )
 from node.chain.executor import AnchoredSession, SessionCall
 from node.chain.follower import Chain, OldBlocks
 from node.chain.outbox import IN_BLOCK, CallState, CallStatus, Outbox
-from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
+from node.chain.outbox_rows import CLOSE, HEAD, OPEN
 from node.net.clock import SteadyClock
 from node.sessions import summaries
 from node.sessions.calls import AnchorTransaction, ChainSession, ChainStorage, SessionAnchors
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.onchain.commitments import ChunkCommitter
 from node.sessions.onchain.former_rows import FORMER, evidence_key
 from node.sessions.records import SessionRecords, load_one
-from node.sessions.replicas.placement import Placement
 from node.sessions.replicas.replication import Replication
-from node.sessions.summaries import Summary
-from node.store import ABSENT, Delete, Key, Put, Store
+from node.store import Key, Store
 from pipeline.proofs.manifest import Head, Manifest, identity
 
-HEAD_SLOTS: Final = 5
 ABANDONED_EPOCHS: Final = 24
 """The number of epochs without a head after which an open session counts as abandoned."""
 BEHIND_EPOCHS: Final = 2
@@ -59,111 +51,11 @@ BEHIND_EPOCHS: Final = 2
 
 LATE_BATCH: Final = 16
 """The number of late anchors that wait for a block at once, so that they do not delay a new recording's calls."""
-COMMITMENTS: Final = "commitments"
-"""session, number ──→ chunk 32 ‖ the number of the first chunk of its call u64."""
 
 
 def call_key(session: bytes, what: str, number: int = 0) -> Key:
     """Return the key of a session's anchoring transaction in the outbox, the queue of outgoing transactions."""
     return session, what, number
-
-
-class _Numbered(NamedTuple):
-    chunk: Digest
-    first: int
-    """The number of the first chunk of its call."""
-
-    @property
-    def row(self) -> bytes:
-        """The stored encoding."""
-        return self.chunk + self.first.to_bytes(8, "big")
-
-
-class ChunkCommitter:
-    """The numbering and submission of one node's chunk commitments."""
-
-    def __init__(self, store: Store, replication: Replication) -> None:
-        self._store = store
-        self._replication = replication
-        self._numbered: dict[SessionId, list[_Numbered]] = {}
-        self._slots: dict[SessionId, int] = {}
-        """The slot in which chunks of each open session were last committed."""
-
-    async def commit(self, kept: SessionRecords, outbox: Outbox, slot: int, now: Millis) -> bool:
-        """Queue commitments for the chunks whose replica roots are known, and return whether that covers all chunks.
-
-        For an open session this happens at most once per slot.
-        """
-        session = kept.opening.session
-        numbered = await self._load_numbering(session)
-        for first in dict.fromkeys(entry.first for entry in numbered):
-            await self._queue_call(session, first, outbox, now)  # no effect unless a crash prevented queueing it
-        known = {entry.chunk for entry in numbered}
-        placements = [self._replication.placement(chunk.file) for chunk in kept.chunks if chunk.file not in known]
-        ready = [placement for placement in placements if placement is not None]
-        is_open = kept.manifest is None
-        if ready and not (is_open and self._slots.get(session) == slot):
-            self._slots[session] = slot
-            for at in range(0, len(ready), CHUNKS_MOST):
-                first = await self._number(session, ready[at : at + CHUNKS_MOST])
-                await self._queue_call(session, first, outbox, now)
-            ready = []
-        return len(placements) == 0 or (not ready and None not in placements)
-
-    async def is_complete(self, of: Summary, outbox: Outbox) -> bool:
-        """Return whether every chunk of a closed session is committed, or queued in the outbox."""
-        numbered = await self._load_numbering(of.session)
-        self.forget(of.session)
-        return len(numbered) == len(of.files) and all(
-            outbox.wants((of.session, COMMIT, entry.first)) for entry in numbered
-        )
-
-    async def adopt(self, session: SessionId, calls: Sequence[SessionCall]) -> None:
-        """Restore a session's chunk numbering from its on-chain calls, if the local numbering was lost."""
-        theirs = [_Numbered(chunk, call.number) for call in calls for chunk in call.chunks]
-        ours = await self._load_numbering(session)
-        if ours[: len(theirs)] != theirs and theirs[0].first == 0:
-            rows = [Put(COMMITMENTS, (session, at), entry.row) for at, entry in enumerate(theirs)]
-            await self._store.commit(
-                [*rows, *(Delete(COMMITMENTS, (session, at)) for at in range(len(theirs), len(ours)))]
-            )
-            self._numbered[session] = theirs
-
-    async def _load_numbering(self, session: SessionId) -> list[_Numbered]:
-        if session not in self._numbered:
-            rows = [row async for _, row in self._store.scan(COMMITMENTS, (session,))]
-            self._numbered[session] = [_Numbered(Digest(row[:32]), int.from_bytes(row[32:], "big")) for row in rows]
-        return self._numbered[session]
-
-    async def _number(self, session: SessionId, ready: Sequence[Placement]) -> int:
-        """Permanently number the chunks of one call, and return the first number."""
-        numbered = self._numbered[session]
-        first = len(numbered)
-        made = [_Numbered(placement.chunk, first) for placement in ready]
-        await self._store.commit(
-            [Put(COMMITMENTS, (session, first + at), entry.row, ABSENT) for at, entry in enumerate(made)]
-        )
-        numbered += made
-        return first
-
-    async def _queue_call(self, session: SessionId, first: int, outbox: Outbox, now: Millis) -> None:
-        key: Key = (session, COMMIT, first)
-        if outbox.wants(key):
-            return
-        call = [entry.chunk for entry in self._numbered[session] if entry.first == first]
-        placements = [self._replication.placement(chunk) for chunk in call]
-        chunks = [
-            Commitment(placement.chunk, placement.size, (placement.roots[0], placement.roots[1], placement.roots[2]))
-            for placement in placements
-            if placement is not None
-        ]
-        assert len(chunks) == len(call), "a numbered chunk always has a placement, and placements are permanent"
-        await outbox.want(key, commit_chunks(session, first, chunks), now)
-
-    def forget(self, session: SessionId) -> None:
-        """Drop the cached state of a session whose chunks are all committed."""
-        self._numbered.pop(session, None)
-        self._slots.pop(session, None)
 
 
 class SessionAnchorer:
@@ -206,6 +98,8 @@ class SessionAnchorer:
         """The slot in which each session's last head, or its opening, was queued."""
         self._open: dict[SessionId, None] = {}
         """The open sessions, whose next calls also depend on the time."""
+        self._held_back: dict[SessionId, Outbox] = {}
+        """The closed sessions whose commitments wait for room."""
         self._former = former
         self._late: dict[SessionId, None] = {}
         """The sessions from outside this network that wait for their turn."""
@@ -244,6 +138,7 @@ class SessionAnchorer:
             await self._anchor_late()
             for session in [*self._open]:
                 await self._check(session)
+            await self._check_held_back()
             slot_ends = trio.current_time() + self._calendar.slot_ms / 1000
             while trio.current_time() < slot_ends:
                 self._stirred = trio.Event()
@@ -251,6 +146,12 @@ class SessionAnchorer:
                     await self._check(self._new.pop())
                 with trio.move_on_at(slot_ends):
                     await self._stirred.wait()
+
+    async def _check_held_back(self) -> None:
+        for session, outbox in [*self._held_back.items()]:
+            if outbox.has_room_for_claim():
+                del self._held_back[session]
+                await self._check(session)
 
     async def _find_unfinished(self) -> None:
         """Find the sessions that have calls still to be queued."""
@@ -340,6 +241,7 @@ class SessionAnchorer:
             number = len(kept.heads) - 1
             await outbox.want(call_key(session, HEAD, number), self._head(kept, number), now)
             self._headed[session] = slot
+        had_room = outbox.has_room_for_claim()
         is_whole = await self._committing.commit(kept, outbox, slot, now)
         manifest = kept.manifest
         if manifest is None:
@@ -350,6 +252,8 @@ class SessionAnchorer:
         if is_whole:
             self._headed.pop(session, None)
             self._committing.forget(session)
+        elif not had_room:
+            self._held_back[session] = outbox
 
     async def _import_calls(self, kept: SessionRecords, outbox: Outbox) -> bool:
         """Import a session's on-chain calls into the outbox, and return whether further calls may be queued now."""

@@ -5,7 +5,8 @@
 
 The calls are derived whenever the head moves, from the sessions that the chain tracks and the local replicas, so a
 restart derives them again. Only passed challenges are kept in memory until the next head. Calls are dropped once they
-are final and their session is no longer tracked. See docs/internals/protocol.md §8.
+are final and their session is no longer tracked. While blocks are full, claims wait here, where later ones join them in
+one call. See docs/internals/protocol.md §8.
 """
 
 from collections.abc import Callable, Iterator
@@ -86,7 +87,7 @@ class StorageClaimer:
                 for number, chunk in enumerate(followed.chunks)
                 if (number, j) not in said and self._can_claim(chunk, j)
             ]
-            while numbers:
+            while numbers and outbox.has_room_for_claim():
                 first = numbers[0]
                 named = [number for number in numbers if number < first + SPAN]
                 bits = sum(1 << (number - first) for number in named)
@@ -112,7 +113,7 @@ class StorageClaimer:
 
     async def _probe(self, session: SessionId, followed: StoredSession, registry: Registry, outbox: Outbox) -> None:
         """Report a storage node that passed our challenge, unless the chain has such a report for the session."""
-        if followed.passed:
+        if followed.passed or not outbox.has_room_for_claim():
             return
         for number, holder, j in self._passed(followed):
             member = registry.members.get(holder)

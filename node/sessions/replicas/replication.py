@@ -144,6 +144,14 @@ class Replication:
         """Stop placing a chunk that was deleted."""
         self._undrawn.pop(chunk, None)
 
+    def awaits_commitment(self, chunk: Digest) -> bool:
+        """Return whether a commitment would still select a chunk's storage nodes."""
+        return self._undrawn.get(chunk, 0) > 0
+
+    def place_uncommitted(self, chunk: Digest) -> None:
+        """Stop waiting for the commitment of a chunk that gets none."""
+        self._undrawn[chunk] = 0
+
     def placement(self, chunk: Digest) -> Placement | None:
         """Return a chunk's replication record, whether or not its storage nodes have been selected."""
         value = self._store.peek(PLACEMENTS, (chunk,))

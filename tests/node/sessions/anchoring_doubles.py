@@ -16,6 +16,14 @@ class FakeReplication:
 
     def __init__(self) -> None:
         self.files: set[Digest] = set()
+        self.uncommitted: set[Digest] = set()
+        self.place_uncommitted = self.uncommitted.add
+
+    def copies_wanted(self) -> int:
+        return 5
+
+    def awaits_commitment(self, file: Digest) -> bool:
+        return file not in self.uncommitted
 
     def placement(self, file: Digest) -> Placement | None:
         if file not in self.files:

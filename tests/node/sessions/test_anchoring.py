@@ -35,6 +35,14 @@ class FakeOutbox:
         self.address = address
         self.orders: dict[Key, Order] = {}
         self.at: dict[Key, CallStatus] = {}
+        self.has_room = True
+        self.interval: int | None = 0
+
+    def has_room_for_claim(self) -> bool:
+        return self.has_room
+
+    def commitment_interval(self, _slot: int, _copies: int) -> int | None:
+        return self.interval
 
     async def want(self, key: Key, order: Order, now: Millis) -> None:
         del now
@@ -241,3 +249,33 @@ async def test_end_of_slot_does_not_cancel_a_running_check(autojump_clock: trio.
     with trio.move_on_after(20 * SLOT_MS / 1000):
         await scene.anchoring.run()
     assert (MADE.opening.session, "commit", 0) in scene.outbox.orders
+
+
+async def closed_session() -> Scene:
+    scene = Scene()
+    await scene.ledger.opened(signed_records()[0])
+    for chunk in MADE.chunks:
+        await scene.ledger.sealed(chunk, [])
+    await scene.ledger.closed(unpack(Signed, MADE.signed_manifest()))
+    scene.placed.files = {chunk.file for chunk in MADE.chunks}
+    return scene
+
+
+async def test_commitments_without_room_follow_the_anchors() -> None:
+    scene = await closed_session()
+    scene.outbox.has_room = False
+    assert await scene.check() == [("open", 0), ("close", 0)]
+    assert await scene.unfinished_after_restart() == {MADE.opening.session}
+    scene.outbox.has_room = True
+    await scene.anchoring._check_held_back()
+    assert await scene.unfinished_after_restart() == set()
+
+
+async def test_chunks_left_out_on_a_busy_chain_are_placed_and_never_committed() -> None:
+    scene = await closed_session()
+    scene.outbox.interval = 1
+    calls = await scene.check()
+    assert len(scene.placed.uncommitted) == len(MADE.chunks) - 1
+    scene.outbox.interval = 0
+    assert await scene.unfinished_after_restart() == set()
+    assert await scene.check(1) == calls == [("open", 0), ("commit", 0), ("close", 0)]

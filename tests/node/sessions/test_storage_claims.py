@@ -80,6 +80,11 @@ class Scene:
         return self.theirs.get((name, holder))
 
     # the outbox
+    has_room = True
+
+    def has_room_for_claim(self) -> bool:
+        return self.has_room
+
     async def want(self, key: Key, order: Order, now: Millis) -> None:
         assert now == 5
         assert key not in self.orders
@@ -219,3 +224,13 @@ async def test_state_of_untracked_sessions_is_dropped(scene: Scene) -> None:
     await scene.claimer.queue_claims()
     assert scene.claimer._shown == {}
     assert scene.claimer._said == {}
+
+
+async def test_claims_wait_for_room_and_then_share_a_call(scene: Scene) -> None:
+    scene.chunks, scene.has_room = (chunk(0), chunk(1)), False
+    scene.hold(0, 0)
+    await scene.claimer.queue_claims()
+    scene.hold(1, 0)
+    scene.has_room = True
+    await scene.claimer.queue_claims()
+    assert scene.orders == {(SESSION, HOLD, 0): hold_chunks(SESSION, 0, 0b11, 0)}
