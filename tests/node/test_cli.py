@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from node.cli import main
+from node.cli import main, parser
 from node.home.data_directory import HOME_VERSION
 from pipeline.proofs.bundle import NO_SIGNER
 from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.system import cut_commands
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 
@@ -241,7 +242,7 @@ import io, json, os, sys
 from contextlib import redirect_stdout
 from importlib import import_module
 from pathlib import Path
-from node.cli import main
+from node.cli import main, parser
 
 home, session = sys.argv[1:]
 
@@ -328,3 +329,19 @@ def test_web_links_accounts_and_tokens_are_managed(home: Path, typed: Typed, pas
     assert token not in str(listed)
     assert typed("web", "token", "revoke", "t")[0] == 0
     assert typed("web", "token", "list")[1] == {"tokens": []}
+
+
+def test_every_command_gets_power_cuts_or_has_a_reason() -> None:
+    commands = [command.prog.partition(" ")[2] for command in parser().walk() if command.get_default("handler")]
+    scripts = (
+        *cut_commands.SCRIPTS.values(),
+        cut_commands.WITH_DAEMONS,
+        cut_commands.AFTER_DAEMONS,
+        cut_commands.PAYOUTS,
+    )
+    lines = [line.partition(" ")[2] for script in scripts for line in script if not line.startswith("$")]
+    cut = {max((name for name in commands if f"{line} ".startswith(f"{name} ")), key=len) for line in lines}
+    excused = [name for rows in cut_commands.NOT_CUT.values() for row in rows for name in row.split(", ")]
+    assert sorted([*cut, *cut_commands.CUT_BY_SCENARIOS, *excused]) == sorted(commands), (
+        "see tests/system/cut_commands.py"
+    )

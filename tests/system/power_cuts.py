@@ -1,4 +1,4 @@
-"""Power cuts: `python -m tests.system.power_cuts SCENARIO DIRECTORY [ARGUMENTS]`, as root in a mount namespace.
+"""Power cuts: `python -m tests.system.power_cuts MODULE:SCENARIO DIRECTORY [ARGUMENTS]`, as root in namespaces.
 
 The image behind a loop device has only what the kernel has sent to the disk, so a copy is what the next boot finds.
 Torn sectors and a disk that ignores flushes are not modelled.
@@ -13,6 +13,7 @@ import sys
 from contextlib import contextmanager, redirect_stdout
 from itertools import count
 from pathlib import Path
+from pkgutil import resolve_name
 
 import av
 import trio
@@ -30,8 +31,7 @@ from tests.system.waiting import awaited
 
 MOUNT_OPTIONS = {"ext4": "noinit_itable", "xfs": "nouuid", "btrfs": "defaults"}
 CUTS_PER_RECORDING = 10
-REBUILT = {"lock.mdb", "owner", ".reserve", ".lock"}
-"""Files whose content does not matter after a restart."""
+SYNCS = "fsync,fdatasync,syncfs,msync"
 _numbers = count()
 
 
@@ -51,11 +51,13 @@ class LoopDisk:
         return cls(image, kind)
 
     @contextmanager
-    def mounted(self):
-        """Boot from the disk, and discard it afterwards."""
-        self.path.mkdir()
+    def mounted(self, path=None):
+        """Boot from the disk, and discard it afterwards. It hides any disk that is mounted at `path`."""
+        self.path = path or self.path
+        self.path.mkdir(exist_ok=True)
         run("mount", "-o", f"loop,noatime,{MOUNT_OPTIONS[self.kind]}", self.image, self.path)
-        self._statistics = Path("/sys/block", Path(run("findmnt", "-no", "SOURCE", self.path)).name, "stat")
+        device = run("findmnt", "-no", "SOURCE", self.path).split()[-1]
+        self._statistics = Path("/sys/block", Path(device).name, "stat")
         yield self.path
         run("umount", self.path)
         self.image.unlink()
@@ -79,32 +81,23 @@ class LoopDisk:
         durable.replace(self.path / "another program", b".")
 
 
+def short_directory():
+    """Return an empty directory of this namespace, whose path is short enough for sockets."""
+    run("mount", "-t", "tmpfs", "run", "/run")
+    return Path("/run")
+
+
+def without_syncs(*paths):
+    """Return the prefix of a command whose syncs succeed without doing anything: those of these paths, or else all."""
+    only = (f"-P{path}" for path in paths)
+    return ["strace", "-Dfqq", "-o/dev/null", *only, f"-etrace={SYNCS}", f"-einject={SYNCS}:retval=0"]
+
+
 def lucid(home, *words):
     """Run a command in this process, and return its exit code and result."""
     with redirect_stdout(io.TextIOWrapper(io.BytesIO(), write_through=True)) as output:
         code = main(["--home", str(home), "--json", *map(str, words)])
     return code, json.loads(output.buffer.getvalue().splitlines()[-1])
-
-
-def contents(directory):
-    files = (path for path in directory.rglob("*") if path.is_file() and path.name not in REBUILT)
-    return {str(path.relative_to(directory)): path.read_bytes() for path in files if path.stat().st_size}
-
-
-def cut_after_commands(directory, *commands):
-    """Return the files that each command loses if the power fails as soon as it has exited."""
-    losses = {}
-    with (disk := LoopDisk.create(directory)).mounted() as root:
-        durable.make_directory(root / "backup")
-        for command in commands:
-            if command == "unsynced":
-                (root / "canary").write_text("lost")
-            else:
-                assert lucid(root / "new" / "home", *command.format(disk=root).split())[0] == 0
-            with disk.cut()[0].mounted() as booted:
-                losses[command] = sorted({name for name, _ in contents(root).items() - contents(booted).items()})
-            run("sync", "--file-system", root)
-    return losses
 
 
 async def _record_and_cut(disk, cuts, chance):
@@ -155,15 +148,16 @@ def cut_recordings(directory, kind, cuts):
 
 
 def in_namespace(scenario, directory, *arguments):
-    """Run a scenario with mounts and processes that end with it, and return its result."""
-    command = python_command(__name__, scenario.__name__, directory, *arguments)
+    """Run a scenario with mounts, a network and processes that end with it, and return its result."""
+    command = python_command(__name__, f"{scenario.__module__}:{scenario.__name__}", directory, *arguments)
     variables = os.environ | {"PATH": f"{os.environ['PATH']}:/usr/sbin"}
     output = subprocess.check_output(
-        ["unshare", "--mount", "--pid", "--kill-child", "--mount-proc", *command], env=variables
+        ["unshare", "--mount", "--net", "--pid", "--kill-child", "--mount-proc", *command], env=variables
     )
     return json.loads(output.splitlines()[-1])
 
 
 if __name__ == "__main__":
     run("mount", "-t", "tmpfs", "images", sys.argv[2])
-    print(json.dumps(globals()[sys.argv[1]](Path(sys.argv[2]), *sys.argv[3:])))
+    run("ip", "link", "set", "lo", "up")
+    print(json.dumps(resolve_name(sys.argv[1])(Path(sys.argv[2]), *sys.argv[3:])))

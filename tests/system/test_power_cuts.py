@@ -4,24 +4,25 @@ import os
 
 import pytest
 
+from tests.system.command_cuts import cut_script, cut_without_a_sync
 from tests.system.crash import PROMISE_MS
-from tests.system.power_cuts import cut_after_commands, cut_recordings, in_namespace
+from tests.system.cut_commands import SCRIPTS
+from tests.system.network_cuts import cut_network_commands, cut_payouts, cut_voter
+from tests.system.power_cuts import cut_recordings, in_namespace
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(os.geteuid() != 0, reason="a loop device needs root")]
 
-COMMANDS = (
-    "init --insecure-plaintext-keys --quota-gb 5",
-    "timestamps --off",
-    "record --input /etc/passwd",
-    "label last Invoices",
-    "export last --out {disk}/proof.tar",
-    "backup --to {disk}/backup",
-)
 INTACT_AND_ENDED_EARLY = [0, [], False]
 
 
 def test_finished_commands_lose_nothing(tmp_path):
-    assert in_namespace(cut_after_commands, tmp_path, *COMMANDS) == {command: [] for command in COMMANDS}
+    assert in_namespace(cut_script, tmp_path, "first steps", "exit") == [[], 6]
+
+
+@pytest.mark.wall_clock
+@pytest.mark.parametrize("cuts", [1, pytest.param(5, marks=pytest.mark.long)])
+def test_voter_keeps_its_votes_and_finality_resumes(cuts, tmp_path):
+    assert in_namespace(cut_voter, tmp_path, cuts) == {"lost_votes": 0, "contradictions": 0}
 
 
 def test_recording_that_is_cut_off_is_intact(tmp_path):
@@ -30,9 +31,30 @@ def test_recording_that_is_cut_off_is_intact(tmp_path):
 
 
 @pytest.mark.long
-def test_write_without_a_sync_is_lost(tmp_path):
+def test_removed_sync_is_noticed(tmp_path):
     """This runs alone, because another test's `sync` would save the file."""
-    assert in_namespace(cut_after_commands, tmp_path, "unsynced") == {"unsynced": ["canary"]}
+    assert in_namespace(cut_without_a_sync, tmp_path) == ["log export --out unsynced, cut at exit: lost user/unsynced"]
+    assert in_namespace(cut_voter, tmp_path, 1, "without syncs") == {"lost_votes": 1}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_commands_survive_a_cut_at_each_sync(script, tmp_path):
+    faults, cuts = in_namespace(cut_script, tmp_path, script, "syncs")
+    print(f"{cuts} cuts")
+    assert faults == []
+    assert cuts > len(SCRIPTS[script])
+
+
+@pytest.mark.long
+@pytest.mark.wall_clock
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("scenario", [cut_network_commands, cut_payouts])
+def test_commands_of_a_running_network_survive_cuts(scenario, tmp_path):
+    faults, cuts = in_namespace(scenario, tmp_path)
+    print(f"{cuts} cuts")
+    assert faults == []
 
 
 @pytest.mark.long
