@@ -12,7 +12,7 @@ from statistics import fmean
 from typing import Any, Final, NamedTuple
 
 from consensus.blocks.finality import quorum_size
-from consensus.params import bounds
+from consensus.params import PER_MILLE, bounds
 from netsim.catalogue import MINUTE, named
 from netsim.consensus import scenarios
 from netsim.engine.checks import judge
@@ -29,7 +29,8 @@ from netsim.replicas.loss import SESSION_CHUNKS
 from netsim.replicas.population import DAY_MS, Population
 from netsim.results.live import RunProgress
 from netsim.scenarios import recipe
-from node.overlay.replica_protocol.host_messages import Fetch, Untimely
+from node.overlay.replica_protocol.host_messages import Fetch, StoragePolicy, Untimely
+from node.overlay.replicas.always_on import JUDGED_EPOCHS, with_enough_uptime
 from node.overlay.replicas.custody import HOUR_MS
 
 CHUNKS_LEAST: Final = 36
@@ -122,6 +123,12 @@ class ClubStorage:
         days = 2 * club.cycle_days + SETTLING_DAYS + OBSERVED_DAYS + ceil(self._repair_ms / DAY_MS)
         schedules = [club.schedule(node, seed, days + 1) for node in range(len(members))]
         population.apply_plan(Plan(tuple(outages(schedules))), len(members))
+        # No chain runs here, so the hours stand for a week of reports and blocks.
+        uptimes = {
+            bytes(node.id): round(JUDGED_EPOCHS * PER_MILLE * fmean(schedule))
+            for node, schedule in zip(self._world.nodes, schedules, strict=True)
+        }
+        population.policy = StoragePolicy(always_on=with_enough_uptime(uptimes, JUDGED_EPOCHS), is_current=True)
         # The daemon starts again with a chunk that found no storage node within a day.
         self._world.on_fact(Untimely, lambda _now, node, fact: population.request_placement(node, fact.chunk))
         offset = self._rng.random()

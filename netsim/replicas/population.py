@@ -37,7 +37,7 @@ from netsim.replicas.adversaries import Fickle, Forgetful, LyingDisk, Withholder
 from netsim.replicas.census import DISK, ROT, Census
 from netsim.replicas.loss import YEAR_MS
 from node.overlay.machine import Command, Machine, Verify
-from node.overlay.replica_protocol.host_messages import Fetch, Place
+from node.overlay.replica_protocol.host_messages import Fetch, Place, StoragePolicy
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits, Signs
 from node.overlay.replicas.register import ERAS_KEPT
 
@@ -105,6 +105,8 @@ class Population:
         """The bytes that each storage node offers, if `share_disks` has limited them."""
         self.owners_repair = True
         """Whether owners still have their chunks, from which they can encode any replica."""
+        self.policy: StoragePolicy | None = None
+        """What each node is told when it starts."""
         self._are_owners_holders = False
         self.nodes: int  # the number of storage nodes while none is waiting to be replaced
         self.world: World
@@ -204,6 +206,8 @@ class Population:
         return holder.Strike(epoch, seed)
 
     def _greet(self, node: Node) -> None:
+        if self.policy is not None:
+            self._post(node, self.policy)
         for enter in self.registries:
             self._post(node, enter)
         self._post(node, self._epoch())

@@ -8,7 +8,7 @@ from consensus.members.roster import AWAKE_EPOCHS
 from node.daemon.context import DaemonContext
 from node.home.settings import Config
 from node.network_spec.storage_exclusion import has_share, is_excluded
-from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, REASONS
+from node.overlay.feeds.advert import ADMITTED_ONLY, KEEPS_COPY, LEAVING, REASONS
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.volunteering.owners import owner_limits
 
@@ -16,7 +16,9 @@ CONTRIBUTED_MB: Final = 100
 """The witnessed work per epoch that makes a node contributing. An offer alone costs nothing, so it does not count."""
 
 
-def storage_policy(context: DaemonContext, state: State | None, config: Config) -> StoragePolicy:
+def storage_policy(
+    context: DaemonContext, state: State | None, config: Config, always_on: frozenset[NodeId] = frozenset()
+) -> StoragePolicy:
     """Return the current policy. `state` is None if the network has no chain."""
     adverts = dict(context.presence.adverts())
 
@@ -46,6 +48,7 @@ def storage_policy(context: DaemonContext, state: State | None, config: Config) 
             for node, credit in at.tally.sums.items()
             if credit.witnessed >= CONTRIBUTED_MB * max(1, credit.epochs)
         ),
+        always_on=(always_on & flagged(KEEPS_COPY, is_own=True)) - policy.leaving,
         is_current=final_lag <= AWAKE_EPOCHS,
         keeps_time=is_on_time and 0 <= final_lag <= AWAKE_EPOCHS,
     )

@@ -36,6 +36,7 @@ from node.network_spec.membership import load
 from node.network_spec.network_file import combine, newer, open_terms, with_amendment, write_file
 from node.network_spec.stage_revisions import check_keeps_stages
 from node.overlay.replica_protocol.host_messages import StoragePolicy
+from node.overlay.replicas.always_on import always_on_members
 from node.runtime.calendar_waits import wait_period
 from node.runtime.nursery import bare_nursery
 from node.sessions.replicas.leave_api import LeaveApi
@@ -83,6 +84,8 @@ class PresenceFeature:
         self._context = context
         self._settings = SettingsFollower(context.opened.home, context.opened.config)
         self._policy: StoragePolicy | None = None
+        self._judged_epoch = -1
+        self._always_on = frozenset[NodeId]()
         self._voters = None if context.chain is None else VoterApi(context, context.chain.participant)
         if self._voters is not None:
             self._voters.register(context.control)
@@ -111,7 +114,9 @@ class PresenceFeature:
     def _update_policy(self) -> StoragePolicy:
         context = self._context
         state = None if context.chain is None else context.chain.participant.next()[0]
-        policy = storage_policy(context, state, self._settings.current())
+        if state is not None and state.at_final.epoch != self._judged_epoch:
+            self._judged_epoch, self._always_on = state.at_final.epoch, always_on_members(state.at_final)
+        policy = storage_policy(context, state, self._settings.current(), self._always_on)
         if policy != self._policy:
             self._policy = policy
             context.host.submit(policy)

@@ -28,6 +28,8 @@ ADMITTED_ONLY = "A"
 """The flag of an owner whose replicas only admitted members may store."""
 REASONS = "R"
 """The flag of a node that can decode the reasons for which an owner is denied space."""
+KEEPS_COPY = "K"
+"""The flag of a node that keeps a surplus copy if it is the holder that is always on. Others would drop it again."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -94,6 +94,8 @@ class StoragePolicy(NamedTuple):
     """The nodes that can decode all of SPACE_REFUSALS."""
     keeps_time: bool = False
     """Whether the chain is becoming final and the members agree with our clock. Leases run only then."""
+    always_on: frozenset[NodeId] = frozenset()
+    """The nodes of which one should hold each chunk (node/overlay/replicas/always_on)."""
 
     def is_established(self, node: NodeId) -> bool:
         """Return whether a node is admitted or contributing, and not excluded."""

@@ -5,13 +5,17 @@
 
 Replicas with the most other holders go first. No state is persisted: after a restart the host sets the limit again, and
 the holders are known from their receipts. A replica that no node accepts is kept, unless the disk is completely full.
-In that case replicas with two other holders are released, and those holders repair them.
+In that case replicas with two other holders that are online are released, and those holders repair them.
+
+Several holders may need space at the same moment, before they hear of each other. They therefore draw lots for each
+chunk in each epoch, and the winner keeps its copy in that epoch and the next.
 
 A node that leaves a small network cannot find R others. It releases a replica once all nodes that stay have proved
 their copies.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from consensus.ids import Millis, NodeId
@@ -24,7 +28,7 @@ from node.overlay.replicas.excess import Excess, HandoverState
 from node.overlay.replicas.offers import OfferHandler
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.receipt_rules import has_lasting_copies
-from node.overlay.replicas.reclaim import Reclaimer
+from node.overlay.replicas.reclaim import Reclaimer, holder_lot
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.rows import RowCursor
 
@@ -49,6 +53,7 @@ class Evictor:
         taking: OfferHandler,
         release: Callable[[Custody], list[Action]],
         reclaimer: Reclaimer,
+        connected: Container[NodeId],
     ) -> None:
         self._me = me
         self._register = register
@@ -59,6 +64,7 @@ class Evictor:
         self._taking = taking
         self._release = release
         self._reclaimer = reclaimer
+        self._connected = connected
         self._excess_since: Millis | None = None
         self._next = RowCursor(custodies.rows, HOLDINGS, ("held",))
 
@@ -88,8 +94,27 @@ class Evictor:
         lapsed = self._remove_lapsed(Excess(self._taking.excess(), {}, {})) if order.at_once else []
         self._watch_more(now)
         over_quota = Excess(self._taking.excess(), {}, {})  # an owner's limit never justifies fewer copies
-        needed = self._release_surplus(over_quota, lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
+        needed = self._release_surplus(over_quota, partial(self._may_go_at_once, now)) if order.at_once else []
         return [*lapsed, *needed, *self.on_epoch(now)]
+
+    def _may_go_at_once(self, now: Millis, custody: Custody) -> bool:
+        """Return whether enough other holders are online. Those without a connection are challenged next."""
+        online = []
+        for node, holding in custody.holders.items():
+            is_answering = node in self._connected or holding.has_passed_since(now - self._limits.epoch_ms)
+            if holding.live and not holding.misses and is_answering:
+                online.append(node)
+            holding.recall |= holding.live and node not in self._connected
+        return len(online) >= ENOUGH and not self._must_keep(custody, online)
+
+    def _must_keep(self, custody: Custody, others: Iterable[NodeId]) -> bool:
+        """Return whether the other holders may be relying on our copy, as we would on theirs."""
+        chunk, epoch = custody.deposit.chunk, self._placing.slot // self._limits.hour_slots
+        staying = [node for node in others if node not in self._register.policy.leaving]
+        return any(
+            all(holder_lot(chunk, node, salt) < holder_lot(chunk, self._me, salt) for node in staying)
+            for salt in (b"%d" % epoch, b"%d" % (epoch - 1))
+        )
 
     def on_epoch(self, now: Millis) -> list[Action]:
         """Delete the replicas that other nodes have taken over, and look for storage nodes for the remaining excess."""
@@ -101,9 +126,8 @@ class Evictor:
         is_announced = now - (self._leaving_since or now) >= self._limits.epoch_ms
 
         def may_go(custody: Custody) -> bool:
-            if sum(holder.has_passed_since(fresh) for holder in custody.holders.values()) >= self._copies_needed(
-                custody
-            ):
+            proved = [node for node, holder in custody.holders.items() if holder.has_passed_since(fresh)]
+            if len(proved) >= self._copies_needed(custody) and not self._must_keep(custody, proved):
                 return True
             return is_announced and has_lasting_copies(self._register, custody, proved_since=proved_since)
 
@@ -166,7 +190,7 @@ class Evictor:
         if not excess.size:
             return
         held = [custody for custody in self._custodies.watched.values() if custody.mine >= 0 and may_go(custody)]
-        for custody in sorted(held, key=lambda candidate: (-_live(candidate), candidate.deposit.chunk)):
+        for custody in sorted(held, key=lambda one: (-_live(one), holder_lot(one.deposit.chunk, self._me))):
             if excess.includes(custody.deposit.owner):
                 excess.deduct(custody.deposit.owner, custody.deposit.size)
                 yield custody

@@ -188,6 +188,19 @@ class PlacementJobs:
         chunk = custody.deposit.chunk
         return [] if chunk in self._unplaced else self.begin(now, chunk, custody.mine, None)
 
+    def add_always_on_copy(self, now: Millis, custody: Custody) -> list[Action]:
+        """Offer a further copy of our chunk, only to nodes that are always on. Another holder then has a surplus."""
+        deposit, register = custody.deposit, self._register
+        if self.under_way(deposit.chunk) or len(self._jobs) >= self._limits.jobs_max // 2:
+            return []
+        wanted = register.policy.always_on.difference([self._me], custody.holders, custody.left, register.unreliable)
+        for j in reversed(range(REPLICAS)):  # the holder that ranks first, mostly of replica 0, never gives way
+            if ranks := tuple(node for node in register.preferred(deposit, j) if node in wanted):
+                job = self._jobs[deposit.chunk, j] = _Job(None)
+                job.ranks = ranks
+                return self._offer(now, (deposit.chunk, j), job)
+        return []
+
     def _has_enough_jobs(self, chunk: Digest) -> bool:
         """Return whether our chunk has all its encodings, and the existing jobs will complete its copies."""
         custody = self._custodies.get(chunk)
@@ -288,7 +301,7 @@ class PlacementJobs:
         register = self._register
         actions: list[Action] = []
         if not job.ranks:
-            job.ranks = register.preferred(deposit, j)
+            job.ranks = register.preferred(deposit, j, self._wanted_first(custody, job))
             if job.old is not None:
                 actions.append(Noted(RepairStarted(chunk, j, job.old)))
         taken = {register.entity(deposit.owner), register.entity(self._me)}
@@ -318,6 +331,14 @@ class PlacementJobs:
         elif self._occupied(now)[job.candidate] < self._limits.incoming_peer_max:
             actions += self._send_offer(now, key, job)
         return actions
+
+    def _wanted_first(self, custody: Custody, job: _Job) -> frozenset[NodeId]:
+        """Return the nodes that are always on, unless one of them keeps the chunk or is being offered it."""
+        always_on = self._register.policy.always_on
+        jobs = (self._jobs.get((custody.deposit.chunk, j)) for j in range(REPLICAS))
+        holders = [node for node in custody.ring if node != self._me or job.old is not None]  # we may be handing over
+        is_wanted = always_on.isdisjoint([*holders, *(other.candidate for other in jobs if other is not None)])
+        return always_on if is_wanted else frozenset()
 
     def _known_full(self, custody: Custody, nodes: Iterable[NodeId]) -> list[NodeId]:
         """Return the nodes not worth asking for a copy beyond the third, for which a club may never have space."""

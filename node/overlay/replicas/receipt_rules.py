@@ -141,7 +141,8 @@ def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custo
     """Return whether our replica is surplus: enough recently verified nodes rank above us, by distinct replica first
     and then by placement order.
 
-    The first ones never release, so members with different views cannot all do so.
+    If none of those is always on, a holder that is takes the last place, or the place of its own replica. The first one
+    never releases, so members with different views cannot all do so.
     """
     deposit = custody.deposit
     fresh = now - limits.seen_ms
@@ -154,7 +155,12 @@ def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custo
     ranked = sorted((orders[j].index(node) if node in orders[j] else last, j, node) for node, j in held.items())
     firsts = {j: node for _, j, node in reversed(ranked)}
     before = sorted((firsts[j] != node, rank, j, node) for rank, j, node in ranked)
-    return me not in [node for _, _, _, node in before[: register.terms.copies]]
+    kept = [node for _, _, _, node in before[: register.terms.copies]]
+    always_on = next((node for _, _, _, node in before if node in register.policy.always_on), None)
+    if always_on is None or always_on in kept:
+        return me not in kept
+    displaced = firsts[held[always_on]] if kept[-1] in firsts.values() else kept[-1]
+    return me not in {kept[0], always_on} and (me == displaced or me not in kept)
 
 
 def has_lasting_copies(register: PlacementRegistry, custody: Custody, *, proved_since: int | None = None) -> bool:

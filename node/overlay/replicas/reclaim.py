@@ -99,8 +99,10 @@ class Reclaimer:
         lapsed = self._leases.lapsed_owners()
 
         def rank(held: HeldReplica) -> tuple[bool, bool, bool, int, int, Digest]:
-            ours = _lot(held.chunk, self._me)
-            others = [_lot(held.chunk, node) for node, _, live in self._custodies.holder_replicas(held.chunk) if live]
+            ours = holder_lot(held.chunk, self._me)
+            others = [
+                holder_lot(held.chunk, node) for node, _, live in self._custodies.holder_replicas(held.chunk) if live
+            ]
             ahead = sum(lot > ours for lot in others)
             lead = ours - max(others, default=0)
             return not others, not ahead, is_page(held.owner, held.chunk), -ahead, lead, held.chunk
@@ -118,9 +120,9 @@ class Reclaimer:
             return 0
 
 
-def _lot(chunk: Digest, holder: NodeId) -> int:
+def holder_lot(chunk: Digest, holder: NodeId, salt: bytes = b"") -> int:
     """Return a holder's lot for a chunk. The highest keeps its replica longest."""
-    return int.from_bytes(blake3(chunk + holder).digest(8), "big")
+    return int.from_bytes(blake3(chunk + holder + salt).digest(8), "big")
 
 
 def _bytes_by_owner(replicas: Iterable[HeldReplica]) -> Counter[NodeId]:

@@ -133,14 +133,14 @@ class PlacementRegistry:
         """Return whether a node may have been selected to store a chunk from a list of nodes that is no longer kept."""
         return self.is_aged(deposit) and (node in self.entities or node in self._earlier)
 
-    def preferred(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
+    def preferred(self, deposit: Deposit, j: int, first: Container[NodeId] = ()) -> tuple[NodeId, ...]:
         """Return the nodes to offer replica `j` to, in order. Unreliable nodes go last, as do, for part of a session
-        index, nodes too old to list it.
+        index, nodes too old to list it. Otherwise those in `first` lead.
         """
         wants_listing = is_page(deposit.owner, deposit.chunk)
 
-        def drawbacks(node: NodeId) -> tuple[bool, bool]:
-            return node in self.unreliable, wants_listing and not self.is_current(node)
+        def drawbacks(node: NodeId) -> tuple[bool, bool, bool]:
+            return node in self.unreliable, wants_listing and not self.is_current(node), node not in first
 
         permitted = [node for node in self.ranks(deposit, j) if self.permits(deposit.owner, node)]
         return tuple(sorted(permitted, key=drawbacks))

@@ -7,6 +7,7 @@ Source: docs/internals/protocol.md §4.
 """
 
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, lots, repairer
@@ -21,6 +22,10 @@ from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.leases import Leases
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
+
+MOVED_CHUNKS: Final = 32
+MOVED_BYTES: Final = 64_000_000
+"""What an owner offers in one epoch, of chunks that lack only a holder that is always on."""
 
 
 class Repairs:
@@ -57,6 +62,25 @@ class Repairs:
             return []
         short = [custody for custody in self._custodies.watched.values() if is_short(custody, self._custodies.copies)]
         return [action for custody in short for action in self.repair(now, custody)]
+
+    def move_to_always_on(self, now: Millis, seed: Digest) -> list[Action]:
+        """Start this epoch's moves. The seed chooses among the watched chunks, so refused ones block no others."""
+        policy, copies = self._register.policy, self._register.copies_sought(self._me)
+        if not policy.is_current or not policy.always_on:
+            return []
+        lacking = [
+            custody
+            for custody in self._custodies.watched.values()
+            if custody.owned and policy.always_on.isdisjoint(custody.ring) and not is_short(custody, copies)
+        ]
+        lacking.sort(key=lambda custody: (custody.deposit.chunk < seed, custody.deposit.chunk))
+        actions: list[Action] = []
+        moved = 0
+        for custody in lacking[:MOVED_CHUNKS]:
+            if moved < MOVED_BYTES and self._is_here(custody.deposit.chunk):
+                moved += custody.deposit.size
+                actions += self._placing.add_always_on_copy(now, custody)
+        return actions
 
     def repair(self, now: Millis, custody: Custody) -> list[Action]:
         """Look for the holders that a chunk is missing, if that is our task in this epoch."""

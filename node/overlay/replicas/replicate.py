@@ -123,6 +123,7 @@ class Replicator:
         self._limits = limits
         self._keys = keys
         self._verify = verify
+        self._shedding = shedding
         self._next_exchange = next_exchange
         rows = TransientRows(TABLE, kept, derived=[HOLDINGS]) if rows is None else rows
         self._seeds: dict[int, Digest] = {}
@@ -166,7 +167,9 @@ class Replicator:
         self._sweep = Sweep(
             me, limits, custodies, register, watch, placing, repairs, self._renewals, self._exclusions, rng
         )
-        self._yielding = Evictor(me, register, limits, custodies, placing, taking, repairs.release, self._reclaimer)
+        self._yielding = Evictor(
+            me, register, limits, custodies, placing, taking, repairs.release, self._reclaimer, watch.up
+        )
         self.handover = self._yielding.progress
         self.inventory = Inventory(
             me, network, custodies, placing, taking, register, self._renewals.current, self._yielding, watch.up
@@ -280,6 +283,8 @@ class Replicator:
             for custody in self._custodies.watched.values():
                 if len(custody.ring) != self._register.copies_sought(custody.deposit.owner):
                     actions += receipt_rules.introductions(self._limits, custody, self._me, self._slot())
+        if self._shedding() is Shedding.NONE:
+            actions += self._repairs.move_to_always_on(now, self._seeds[self._epoch])
         actions += self._self_check.begin(now, self._epoch, self._seeds[self._epoch])
         return actions + self._watch.begin(now, self._epoch)
 

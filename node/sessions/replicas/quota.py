@@ -18,7 +18,7 @@ from consensus.calendar import Timeline
 from node.net.host import Host
 from node.net.presence import Presence
 from node.network_spec.calls import DepartureProgress, DepartureWait
-from node.overlay.feeds.advert import ADMITTED_ONLY, LEAVING, REASONS, STORAGE_2, Advert
+from node.overlay.feeds.advert import ADMITTED_ONLY, KEEPS_COPY, LEAVING, REASONS, STORAGE_2, Advert
 from node.overlay.replica_protocol.host_messages import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
 from node.runtime.log import EventLog
@@ -32,7 +32,7 @@ SETTLING_EPOCHS: Final = 2
 
 def program_name(*flags: str) -> str:
     """Return the version and features that this node advertises, in the 32 characters that an advert has for them."""
-    features = " ".join((STORAGE_2, REASONS, *flags))
+    features = " ".join((STORAGE_2, REASONS, KEEPS_COPY, *flags))
     return f"lucid-node {version('lucid-node')}"[: 31 - len(features)] + f" {features}"
 
 

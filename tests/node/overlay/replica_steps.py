@@ -136,6 +136,10 @@ def copies(world, chunks):
     return {len(world.holders(chunk)) for chunk in chunks}
 
 
+def copies_of_each(world, chunks):
+    return [len(world.holders(chunk)) for chunk in chunks]
+
+
 def counted(world, chunks):
     return {world.sites[OWNER].machine.inventory.copies(chunk) for chunk in chunks}
 

@@ -1,8 +1,14 @@
 """A storage node whose quota shrinks hands over the excess replicas without ever reducing a chunk's replica count."""
 
+import random
+from dataclasses import replace
+
+import pytest
+
+from consensus.replicas.terms import StorageTerms
 from node.overlay.replica_protocol.host_messages import Lost
-from tests.node.overlay.replica_steps import DATA, OWNER, events, min_replicas, set_quota, settled
-from tests.node.overlay.replica_world import World
+from tests.node.overlay.replica_steps import DATA, OWNER, copies_of_each, events, min_replicas, set_quota, settled
+from tests.node.overlay.replica_world import FAST, World
 
 
 def test_leaving_node_is_replaced_before_it_deletes_replica() -> None:
@@ -59,8 +65,9 @@ def test_unplaceable_replica_stays_unless_disk_is_full() -> None:
     set_quota(world, leaver, 0)
     assert min_replicas(world, chunk, 12) == 3
     assert world.sites[leaver].machine.inventory.count_unplaceable() == 1, "and it is known that all have refused"
-    set_quota(world, leaver, 0, at_once=True)
-    world.run(1 / 12)
+    for _ in range(12):  # the daemon repeats it, and the lots change with the epoch
+        set_quota(world, leaver, 0, at_once=True)
+        world.run(1)
     assert len(world.holders(chunk)) == 2
     for node in [*world.holders(chunk)]:
         set_quota(world, node, 0, at_once=True)
@@ -77,3 +84,36 @@ def test_eviction_resumes_after_restart_once_quota_is_set_again() -> None:
     set_quota(world, leaver, 0)
     assert min_replicas(world, chunk, 8) == 3
     assert world.sites[leaver].disk == {}
+
+
+def shared_chunks(seed: int, holders: int = 3):
+    """Return a world in which all holders have the same ten chunks."""
+    world = World(holders + 1, seed=seed, limits=replace(FAST, initial_terms=StorageTerms(copies=holders)))
+    world.strike()
+    chunks = [world.place(OWNER, DATA + bytes([seed, number])) for number in range(10)]
+    world.run(4)
+    world.kill(OWNER)
+    return world, chunks, sorted(world.holders(chunks[0]))
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_holders_that_free_space_at_the_same_moment_keep_the_last_copy(seed: int) -> None:
+    dice = random.Random(seed)
+    world, chunks, holders = shared_chunks(seed, 3 + seed % 3)
+    kept = dice.choice([0, 3, 7])
+    for _ in range(6):
+        for node in holders:
+            set_quota(world, node, kept * (len(DATA) + 2), at_once=seed % 3 == 0 or seed % 2 == 0)
+        world.run(dice.choice([1e-5, 0.5, 1]))
+        assert min(copies_of_each(world, chunks)) >= 1
+    assert sum(copies_of_each(world, chunks)) < 10 * len(holders)
+
+
+def test_full_disk_does_not_rely_on_holders_that_have_stopped() -> None:
+    world, chunks, (last, *others) = shared_chunks(1)
+    for node in others:
+        world.kill(node)
+    world.run(5)
+    set_quota(world, last, 0, at_once=True)
+    world.run(1)
+    assert copies_of_each(world, chunks) == [1] * 10
