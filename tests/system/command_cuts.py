@@ -25,6 +25,8 @@ from tests.system.power_cuts import SYNCS, LoopDisk, run, short_directory, witho
 
 REBUILT = re.compile(r"(^|/)(lock\.mdb|owner|\.reserve|[^/]*\.lock|lock|log|revision|\.cache/.*)$")
 """Files that do not matter after a restart."""
+NOTICES = re.compile(r"/(admin-log|alerts)/")
+"""These tell of work once it is done, so an interrupted command may have done its work without them."""
 CHECKS = ("recover", "sessions", "scrub --no-repair", "log")
 """These succeed in every healthy data directory."""
 STILL_LEAVING = (NO, ["leave", "--no-wait"])
@@ -140,7 +142,8 @@ class Machine:
         states, refusal = [], None
         for moment, (data, user) in cuts.items():
             with data.mounted(self.data), user.mounted(self.user), chdir(self.user):
-                state = {name: held for name, held in contents(self.data, self.user).items() if "admin" not in name}
+                files = contents(self.data, self.user)
+                state = {name: digest for name, digest in files.items() if not NOTICES.search(name)}
                 if state in states:
                     continue
                 states.append(state)

@@ -58,6 +58,7 @@ SCRIPTS = {
         f"a {RECORD}",
         "a backup",
         "b backup add-sessions --from backup",
+        "b backup --to backup",
         "a backup forget --snapshot {a_backup[snapshot]} --force",
         "a backup retire Red --yes",
     ),
