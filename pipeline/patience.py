@@ -6,6 +6,7 @@ Source: proc_pid_stat(5), proc_tid_children(5).
 """
 
 import os
+import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
@@ -46,11 +47,27 @@ def _watched(seconds: float, pid: int) -> Iterator[trio.CancelScope]:
         watching.cancel()
 
 
+def is_busy(pid: int) -> bool:
+    """Return whether another process itself, not a descendant, works for much of the next half second. Blocks."""
+    working = 0
+    with suppress(OSError):  # it has exited
+        for _ in range(20):
+            working += any(_is_active(pid, thread) for thread in Path(f"/proc/{pid}/task").iterdir())
+            time.sleep(_SAMPLE_S / 10)
+    return working >= 5
+
+
+def _is_active(pid: int, thread: Path) -> bool:
+    try:
+        return pid != os.getpid() and (thread / "stat").read_bytes().rpartition(b") ")[2][:1] in {b"R", b"D"}
+    except OSError:  # the thread has ended
+        return False
+
+
 def _is_working(pid: int) -> bool:
     with suppress(OSError):  # it has exited
         for thread in Path(f"/proc/{pid}/task").iterdir():
-            state = (thread / "stat").read_bytes().rpartition(b") ")[2][:1]
-            if state in {b"R", b"D"} and pid != os.getpid():
+            if _is_active(pid, thread):
                 return True
             if any(_is_working(int(child)) for child in (thread / "children").read_bytes().split()):
                 return True

@@ -33,8 +33,8 @@ PATH_BYTES_MAX: Final = 107
 
 
 PATIENCE_S: Final = 10.0
-"""The time after which a silent daemon counts as frozen: half for the request, half for the probe. A healthy daemon
-responds within milliseconds; the margin is for busy machines.
+"""The time after which a silent daemon counts as busy or frozen: half for the request, half for the probe. A healthy
+daemon responds within milliseconds; the margin is for busy machines.
 """
 
 
@@ -48,6 +48,10 @@ class NotListeningError(NoDaemonError):
 
 class DaemonUnresponsiveError(UnavailableError):
     """A daemon holds the data directory but does not respond to any request."""
+
+
+class DaemonBusyError(DaemonUnresponsiveError):
+    """The daemon has not responded, but it is working, or waiting for a CPU or the disk."""
 
 
 class DaemonStartingError(UnavailableError):
@@ -146,13 +150,13 @@ def stop_daemon(home: Path, wait_s: float = 0) -> bool:
     except (NoDaemonError, ProcessLookupError):
         return False
     except TimeoutError as error:
-        raise _frozen_error(home, 0) from error
+        raise diagnose_silence(home) from error
     except OSError as error:  # a process in another PID namespace has the ID 0 here
         raise UnavailableError(
             f"the daemon of {home} runs in a container or as another user: stop it where it was started"
         ) from error
     if wait_s and not has_exited:
-        raise _frozen_error(home, pid)
+        raise diagnose_silence(home, pid)
     return True
 
 
@@ -203,7 +207,7 @@ def ask(
     except TimeoutError as error:
         if patience_s is not None:
             raise
-        raise _frozen_error(home, 0) from error
+        raise diagnose_silence(home) from error
     with sock, suppress(ConnectionError):
         sock.settimeout(quiet_s)
         is_awake = partial(_is_awake, home, quiet_s) if patience_s is None else lambda: False
@@ -219,7 +223,7 @@ def ask(
         except TimeoutError as error:
             if patience_s is not None:
                 raise
-            raise _frozen_error(home, peer_pid(sock)) from error
+            raise diagnose_silence(home, peer_pid(sock)) from error
     raise UnavailableError("the daemon closed the connection without responding: check its log and `lucid-node status`")
 
 
@@ -238,11 +242,27 @@ def _error_from(response: Mapping[str, Any]) -> Exception:
     return error_from_json(response, NotFoundError if response.get("not_found") else None)
 
 
-def _frozen_error(home: Path, pid: int) -> DaemonUnresponsiveError:
+def diagnose_silence(home: Path, pid: int = 0, *, probe: bool = False) -> DaemonUnresponsiveError:
+    """Return the error for a daemon that has not responded. With `probe`, first try another request. Blocks."""
+    from pipeline.patience import is_busy  # it loads trio
+
+    if (probe and _is_awake(home, PATIENCE_S / 10)) or is_busy(pid or _store_owner(home)):
+        return DaemonBusyError(
+            f"the daemon of {home} is working, but too busy to respond: try again shortly, and check the load on this "
+            "machine and its disk; restart the daemon only if this lasts for an hour"
+        )
     kill = f"`kill -KILL {pid}`" if pid else f"`kill -KILL $(head -c10 {shell_word(Home(home).store / 'owner')})`"
     return DaemonUnresponsiveError(
         f"the daemon of {home} is frozen and does not respond: run {kill}, then start it again"
     )
+
+
+def _store_owner(home: Path) -> int:
+    """Return the ID of the process that has the store open, or 0. A daemon with a full backlog cannot be asked."""
+    try:
+        return int((Home(home).store / "owner").read_bytes()[:10])
+    except (OSError, ValueError):
+        return 0
 
 
 def _send(sock: socket.socket, request: bytes, fd: int | None) -> None:

@@ -24,6 +24,7 @@ from node.backup_destinations.outcomes import SCRUB, load_backup_status, load_fa
 from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.registry import load_destinations, possible_copies
 from node.control.client import (
+    DaemonBusyError,
     DaemonStartingError,
     DaemonUnresponsiveError,
     NoDaemonError,
@@ -180,7 +181,7 @@ class _DiskStatus(_Counts, DiskSpace):
 
 
 class StoppedStatus(_DiskStatus, StoredStatus):
-    """The status of a node whose daemon is absent, starting or frozen."""
+    """The status of a node whose daemon is absent, starting, busy or frozen."""
 
     running: Literal[False]
     daemon: str
@@ -200,7 +201,9 @@ def status_of(home: Home, backups: KnownBackups | None = None) -> NodeStatus:
         reported = ask(home.path, STATUS)
     except (NoDaemonError, DaemonUnresponsiveError, DaemonStartingError) as error:
         state = (
-            "frozen"
+            "busy"
+            if isinstance(error, DaemonBusyError)
+            else "frozen"
             if isinstance(error, DaemonUnresponsiveError)
             else "starting"
             if isinstance(error, DaemonStartingError | NotListeningError)
