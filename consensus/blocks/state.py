@@ -50,6 +50,12 @@ class PublishedSlot(NamedTuple):
     """The seed of the previous slot."""
     uncles: tuple[int, ...]
 
+    @property
+    def missed(self) -> tuple[bytes, ...]:
+        """The leaders that had to publish, and are not proven to have done so."""
+        skipped = self.drawn[: self.rank] if self.busy else ()
+        return tuple(entity for rank, entity in enumerate(skipped) if rank not in self.uncles)
+
 
 @dataclass(frozen=True, slots=True)
 class State:

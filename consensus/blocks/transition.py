@@ -204,7 +204,6 @@ def _charge(
     for one in [entry for entry in due if entry.busy]:
         for entity in one.drawn[one.rank : one.rank + 1]:  # empty if the fallback proposer published
             led[entity] = led.get(entity, 0) + 1
-        for rank, entity in enumerate(one.drawn[: one.rank]):
-            if rank not in one.uncles:
-                misses[entity] = misses.get(entity, 0) + 1
+        for entity in one.missed:
+            misses[entity] = misses.get(entity, 0) + 1
     return replace(happened, misses=misses, led=led), published[len(due) :]

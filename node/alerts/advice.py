@@ -402,8 +402,8 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "peers.none": Advice(
             "No other member of the network can be reached.",
-            "Check the internet connection, and wait a few minutes. "
-            "If the others are online, ask for a new invitation.",
+            "The details say why. Check that this computer and the others are online. "
+            "If they are, ask for a new invitation.",
             "/network",
         ),
         "directory.unlisted": Advice(
@@ -537,6 +537,9 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         "node.absent": Advice("Lucid is not taking part in its network.", _START),
         "daemon.starting": Advice(
             "Lucid is still starting.", "Wait, and do not restart it. Catching up with an old network can take an hour."
+        ),
+        "daemon.busy": Advice(
+            "Lucid is too busy to respond.", "Wait a few minutes, and close programs that keep this computer busy."
         ),
         "daemon.frozen": Advice(
             "Lucid does not respond.",

@@ -2,6 +2,7 @@
 
 import argparse
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from difflib import get_close_matches
 from typing import Final
@@ -30,15 +31,21 @@ def id_prefix(text: str) -> str:
 
 def find_member(members: MemberList, prefix: str) -> MemberRow:
     """Return the one known node whose ID starts with a prefix, or raise UsageError."""
-    rows = [row for row in members["members"] if row["node"].startswith(prefix)]
-    if not rows:
+    rows = {row["node"]: row for row in members["members"]}
+    return rows[complete_id(rows, prefix)]
+
+
+def complete_id(known: Iterable[str], prefix: str) -> str:
+    """Return the one ID that starts with a prefix, or raise UsageError."""
+    nodes = [node for node in known if node.startswith(prefix)]
+    if not nodes:
         raise UsageError(
             f"no known node has the ID {prefix}: check it for typos, and that the node is running and "
             "listed by `lucid-node network members`"
         )
-    if len(rows) > 1:
-        raise UsageError(f"{len(rows)} nodes have an ID that starts with {prefix}: ask its operator for the whole ID")
-    return rows[0]
+    if len(nodes) > 1:
+        raise UsageError(f"{len(nodes)} nodes have an ID that starts with {prefix}: ask its operator for the whole ID")
+    return nodes[0]
 
 
 def id_of_name(names: PeerNames, text: str) -> str:

@@ -8,15 +8,15 @@ from collections.abc import Collection
 from typing import Final
 
 from consensus.blocks.checkpoint import votes_per_mille
-from consensus.blocks.state import State, fallback_proposers, weights_checkpoint
+from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers, weights_checkpoint
 from consensus.calendar import Timeline
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import Credit, live_ppm, usual_work
-from consensus.params import usual_epochs
+from consensus.params import STATE_EPOCHS, Params, settled_epochs, usual_epochs
 from consensus.rewards.governed import params_in_force
 from consensus.rewards.reward import RECEIPTS, paid_slots
-from node.daemon.voter_status import finality_status
+from node.daemon.voter_status import finality_status, is_admitted
 from node.health.calls import ChainStatus
 from node.health.own_problem import own_problem
 from node.home.data_directory import Home
@@ -160,7 +160,7 @@ def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditB
         if (credit := epoch.get(node)) is not None
     ]
     waiting = {epoch: of[node].work for epoch, of in sorted(at.reports.items()) if node in of}
-    return {
+    breakdown: CreditBreakdown = {
         "node": node.hex(),
         "entity": entity.hex(),
         "registered": member is not None,
@@ -185,3 +185,20 @@ def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditB
         "weight_of_all": sum(at.weights.values()),
         "expelled_hour": at.expelled.get(entity),
     }
+    if member is None and entity not in at.expelled:
+        breakdown["first_lead_hour"] = first_lead_epoch(participant.params, state, node)
+    return breakdown
+
+
+def first_lead_epoch(params: Params, state: State, node: NodeId) -> int:
+    """Return the earliest epoch in which an unregistered node can be elected, if it stays online."""
+    at = state.checkpoint
+    registered = (at.epoch // params.era_hours + 1) * params.era_hours
+    deadline = checkpoint_at_epoch(state, registered - STATE_EPOCHS)
+    if is_admitted(at, node):
+        registered = at.epoch + 1
+    elif deadline is not None and node not in deadline.joining:
+        registered += params.era_hours
+    # Once anybody's work has been credited, a node has no weight before its first report is settled.
+    needs_report = node not in at.tally.sums and any(credit.work for credit in at.tally.sums.values())
+    return registered + (settled_epochs(params) if needs_report else 0) + STATE_EPOCHS

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from consensus.blocks.actions import DoubleHeard, NewFinal, PoolLeft, RecordRefused, Silent
+from consensus.blocks.actions import DoubleHeard, DutyDone, NewFinal, PoolLeft, RecordRefused, Silent
 from node.daemon.context import DaemonContext
 from node.network_spec.consensus_rules import parameter_problem
 from node.overlay.consensus.agreement import TwinSeen
@@ -25,6 +25,7 @@ def subscribe(context: DaemonContext) -> None:
     host.on_fact(ClockOffset, partial(_adjust_clock, context))
     host.on_fact(Outrun, partial(_report_twin, context))
     host.on_fact(NewFinal, lambda fact: log.info("chain.final", hour=fact.point.hour, block=fact.point.block))
+    host.on_fact(DutyDone, partial(_report_duty, context))
     host.on_fact(RecordRefused, lambda fact: log.debug("chain.refused", topic=fact.topic.value, reason=fact.reason))
     host.on_fact(PoolLeft, partial(_report_pool_left, context))
     host.on_fact(ReplicaReclaimed, partial(_report_reclaimed, context))
@@ -50,6 +51,11 @@ def _adjust_clock(context: DaemonContext, fact: ClockOffset) -> None:
     elif clocks.verdict is ClockVerdict.TIED:
         fix = "check the clocks of this machine and of the members that `lucid-node status` names"
         context.log.warning("clock.disputed", ms=clocks.offset, peers=clocks.samples, mend=fix)
+
+
+def _report_duty(context: DaemonContext, fact: DutyDone) -> None:
+    if fact.what == "block":
+        context.log.info("block.proposed", slot=fact.at)
 
 
 def _report_twin(context: DaemonContext, _fact: object) -> None:

@@ -15,6 +15,7 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.daemon import local_status
 from node.daemon.chain_status import account_nodes, chain_status, credit_breakdown, session_storage
+from node.daemon.inspection_api import InspectionFeature, parse_node
 from node.daemon.local_status import RELEASE
 from node.daemon.storage_services import StorageServices
 from node.exits import UnavailableError, UsageError
@@ -70,6 +71,7 @@ class DaemonView(Protocol):
     peer: Peer
     swarm: Swarm
     presence: Presence
+    inspection: InspectionFeature
     traffic: TrafficMeter
     offering: StorageAdvertiser
     sessions: SessionLifecycle
@@ -146,6 +148,8 @@ class StatusApi:
             "web": local_status.service_addresses(daemon.web),
             "tor": local_status.tor_summary(daemon.tor),
             "peers": [node.hex() for node in daemon.peer.connected],
+            "dial_errors": daemon.inspection.dial_errors(),
+            "activity": daemon.inspection.activity(),
             "bytes_in": sum(received for received, _ in traffic.values()),
             "bytes_out": sum(sent for _, sent in traffic.values()),
             "traffic": _traffic(daemon),
@@ -186,12 +190,7 @@ class StatusApi:
         """Return the breakdown of the credits of this node, or of the given one."""
         if self._daemon.peer.agreement is None:
             raise UnavailableError("this network has no chain")
-        try:
-            node = NodeId(bytes.fromhex(request.args["node"])) if "node" in request.args else self._daemon.me
-        except ValueError:
-            node = NodeId(b"")
-        if len(node) != 32:
-            raise UsageError("a node ID must be 64 hex digits")
+        node = parse_node(request.args["node"]) if "node" in request.args else self._daemon.me
         return credit_breakdown(self._daemon.peer.agreement.participant, node)
 
     async def _metrics(self, home: Home) -> str:

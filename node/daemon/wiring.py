@@ -31,6 +31,7 @@ from node.daemon.features.network_features import (
 )
 from node.daemon.features.payout_features import PayoutFeature, PayoutRequestFeature, TronFeature, register_tron_calls
 from node.daemon.features.session_features import DeletionFeature, ReplicaDiskFeature, ReplicaFeature, SessionFeature
+from node.daemon.inspection_api import InspectionFeature
 from node.daemon.status_api import StatusApi
 from node.joining.sync.install import install_fetched
 from node.net.addresses import AddressBook
@@ -82,7 +83,9 @@ class Daemon(DaemonContext):
         self._features: list[DaemonFeature] = [self._replica_feature, PeerFeature(self), ContactsFeature(self)]
         self._features.append(ReplicaDiskFeature(self))
         self._add_chain_features()
-        self._features.append(PresenceFeature(self))
+        presence = PresenceFeature(self)
+        self.inspection = InspectionFeature(self, presence.always_on)
+        self._features += [presence, self.inspection]
         self._features.append(RevisionFeature(self))
         if onion is not None:
             self._features.append(OnionFeature(self, onion))

@@ -4,6 +4,7 @@ from typing import Annotated, Final, NotRequired, TypedDict
 
 from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
 from node.network_spec.calls import DepartureWait, FinalityStatus
+from node.network_spec.inspection_calls import NetworkActivity
 from node.sessions.calls import IndexSummary, ReplicationSummary, SessionRow
 from node.volunteering.calls import ReplicaHandover, StalledRepair
 
@@ -139,6 +140,8 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     libp2p_addresses: NotRequired[Annotated[list[str], "The addresses with the peer ID, as libp2p dials them."]]
     chain: Annotated[ChainStatus | None, "Null if the network has no chain."]
     account: OwnBalances | None
+    dial_errors: NotRequired[Annotated[dict[str, str], "Why the last dial failed, by the ID of each such member."]]
+    activity: NotRequired[NetworkActivity]
     growth: NotRequired[Annotated[list[GrowthLimit], "The first limits of the network's growth."]]
     transactions_waiting: Annotated[int, "Transactions in the mempool."]
     rpc: Annotated[ServiceAddresses | None, "The JSON-RPC server, if enabled."]

@@ -7,11 +7,13 @@ from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding, describe_un
 from node.appliance import firewall
 from node.control.client import (
     PATIENCE_S,
+    DaemonBusyError,
     DaemonStartingError,
     NoDaemonError,
     NotListeningError,
     ask,
     connect,
+    diagnose_silence,
     peer_pid,
 )
 from node.exits import CommandError, reason
@@ -22,7 +24,7 @@ from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
 from node.health.finality import adoption_findings, finality_findings, name_members
 from node.health.growth import growth_findings
-from node.health.isolation import ISOLATED, reaches_no_member
+from node.health.isolation import ISOLATED, reaches_no_member, with_dial_errors
 from node.health.status import pending_settings_notice, restart_notice
 from node.home.data_directory import Home
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
@@ -95,10 +97,11 @@ def check_daemon(home: Home) -> Iterator[Finding]:
         return
     except TimeoutError:
         pid = _daemon_pid(home)
-        remedy = f"run `kill -KILL {pid}`, then start it again"
-        yield Finding(
-            "daemon.frozen", f"the daemon (process {pid}) did not respond within {PATIENCE_S:g} s: {remedy}", stops=True
-        )
+        silence = diagnose_silence(home.path, pid, probe=True)
+        if isinstance(silence, DaemonBusyError):
+            yield Finding("daemon.busy", str(silence))
+        else:
+            yield Finding("daemon.frozen", str(silence), stops=True)
     except DaemonStartingError as error:
         pid = _daemon_pid(home)
         yield Finding("daemon.starting", str(error))
@@ -133,7 +136,7 @@ def status_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Itera
         yield Finding("clock.off", describe_clock(chain))
     yield from _tor(status.get("tor"))
     if is_isolated:
-        yield Finding("peers.none", ISOLATED)
+        yield Finding("peers.none", with_dial_errors(ISOLATED, status))
     elif status.get("unlisted"):
         yield Finding(
             "directory.unlisted",

@@ -12,7 +12,7 @@ from consensus.params import RULES_1
 from node.alerts.findings import Finding
 from node.exits import CommandError
 from node.health.calls import ChainStatus, DaemonStatus
-from node.health.isolation import ISOLATED
+from node.health.isolation import ISOLATED, with_dial_errors
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import FinalityStatus, RestoreStatus
@@ -194,7 +194,8 @@ def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Ite
     if finality["unconfirmed"]:
         yield Finding("finality.restored", _describe_restore_wait(finality, is_isolated=is_isolated))
     elif is_waiting(finality):
-        yield Finding("finality.waiting", describe_wait(finality, is_isolated=is_isolated))
+        wait = describe_wait(finality, is_isolated=is_isolated)
+        yield Finding("finality.waiting", with_dial_errors(wait, status, () if is_isolated else finality["missing"]))
     if status["directory"] < _CLUB_NODES or "no_blocks_since" in finality:
         return
     if finality["rules"] == RULES_1 and finality["indispensable"] and finality["adoption"] is None:

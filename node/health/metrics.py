@@ -17,6 +17,7 @@ from node.health.calls import DaemonStatus, TorSummary
 from node.network_spec.calls import FinalityStatus
 from node.sessions.protection import LEVELS, ProtectionTotals
 
+_ActivityFigure = Literal["failed_dials", "fullness", "slots_led", "slots_missed", "slots_missed_by_all"]
 _ChainFigure = Literal["clock_offset_ms", "final_hour", "head_slot", "slot", "voters"]
 
 
@@ -29,6 +30,15 @@ def _of_finality(status: DaemonStatus, figure: Callable[[FinalityStatus], int]) 
     chain = status.get("chain")
     finality = None if chain is None else chain.get("finality")
     return None if finality is None else figure(finality)
+
+
+def _of_activity(status: DaemonStatus, name: _ActivityFigure) -> int | None:
+    return status["activity"].get(name) if "activity" in status else None
+
+
+def _fullness(status: DaemonStatus) -> float | None:
+    percent = _of_activity(status, "fullness")
+    return None if percent is None else percent / 100
 
 
 def _offset_s(status: DaemonStatus) -> float | None:
@@ -118,6 +128,26 @@ _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None
         "Components and requests that failed with an unexpected error.",
         _failures,
     ),
+    ("lucid_dial_failures_total", "counter", "Failed dials.", lambda status: _of_activity(status, "failed_dials")),
+    (
+        "lucid_slots_led",
+        "gauge",
+        "Slots that this node or its pool led, in the epochs that count for its liveScore.",
+        lambda status: _of_activity(status, "slots_led"),
+    ),
+    (
+        "lucid_slots_missed",
+        "gauge",
+        "Turns that this node or its pool missed, in the epochs that count for its liveScore.",
+        lambda status: _of_activity(status, "slots_missed"),
+    ),
+    (
+        "lucid_network_slots_missed",
+        "gauge",
+        "Turns that all leaders missed, in the epochs that count for their liveScores.",
+        lambda status: _of_activity(status, "slots_missed_by_all"),
+    ),
+    ("lucid_block_fullness_ratio", "gauge", "The newest block's gas, as a share of half the gas limit.", _fullness),
     ("lucid_slot", "gauge", "The current slot.", lambda status: _of_chain(status, "slot")),
     ("lucid_head_slot", "gauge", "The slot of the head block.", lambda status: _of_chain(status, "head_slot")),
     ("lucid_final_hour", "gauge", "The last finalised epoch.", lambda status: _of_chain(status, "final_hour")),
@@ -185,6 +215,13 @@ def format_metrics(status: DaemonStatus, last: HealthState | None = None) -> str
     figures = {} if last is None else last.figures
     if levels := {f'{{{labels},level="{level}"}}': figures[level] for level in LEVELS if level in figures}:
         lines += _series("lucid_sessions_by_protection", "gauge", "Sessions by their level of protection.", levels)
+    if "activity" in status:
+        traffic = {
+            f'{{{labels},protocol="{protocol}",direction="{direction}"}}': count
+            for protocol, counts in status["activity"]["traffic"].items()
+            for direction, count in (("received", counts["received"]), ("sent", counts["sent"]))
+        }
+        lines += _series("lucid_protocol_bytes_total", "counter", "Bytes of each peer protocol.", traffic)
     for name, kind, help_text, figure in _METRICS:
         value = figure(status)
         if value is not None:

@@ -106,6 +106,8 @@ def status_verdict(home: Home, status: NodeStatus) -> NodeVerdict:
         findings.append(Finding("file.damaged", status["network_damage"], stops=True))
     if not status["running"] and status["daemon"] == "frozen":
         findings.append(Finding("daemon.frozen", status["reason"], stops=True))
+    if not status["running"] and status["daemon"] == "busy":
+        findings.append(Finding("daemon.busy", status["reason"]))
     if not status["running"] and status["daemon"] == "starting":
         findings.append(Finding("daemon.starting", status["reason"]))
     checks = check_home.check_failures, check_home.records, check_home.check_backup, check_home.check_restore_test
@@ -164,6 +166,8 @@ def decide_verdict(
     problem = _problem(home, totals, findings, words)
     if problem and problem.code not in _DOUBTS:
         return problem
+    if busy := next((finding for finding in findings if finding.code == "daemon.busy"), None):
+        return _reporting(busy, words)
     volunteers = is_volunteer(home)
     hindrance = _hindrance(home, findings, daemon, words) if volunteers else None
     if verdict := hindrance or _stall(findings, daemon, words) or problem:

@@ -40,7 +40,7 @@ class BulkStream:
         """Open an outbound stream. The peer has not accepted its protocol yet."""
         bulk = cls(peer, linger_s)
         bulk._proposed = NegotiationInitiator(protocol)
-        bulk._stream = mux.open(proposal(protocol), bulk)
+        bulk._stream = mux.open(proposal(protocol), bulk, protocol)
         bulk._broken = not bulk._stream.open
         return bulk
 

@@ -225,7 +225,7 @@ class _OutboundFrames(DiscardingListener):
     """Our outbound frame stream. Anything received after protocol negotiation is ignored."""
 
     def __init__(self, channels: Channels, protocol: str) -> None:
-        super().__init__(channels.mux.open(proposal(protocol), self))
+        super().__init__(channels.mux.open(proposal(protocol), self, protocol))
         self._channels = channels
         self._proposed: NegotiationInitiator | None = NegotiationInitiator(protocol)
 
@@ -249,7 +249,7 @@ class _CompressionProposal(DiscardingListener):
     """A stream that finds out whether the peer expands compressed gossip."""
 
     def __init__(self, channels: Channels) -> None:
-        super().__init__(channels.mux.open(proposal(COMPRESSION), self))
+        super().__init__(channels.mux.open(proposal(COMPRESSION), self, COMPRESSION))
         self._channels = channels
         self._proposed = NegotiationInitiator(COMPRESSION)
 
@@ -292,7 +292,7 @@ class _OneShotFrame(DiscardingListener):
     def __init__(self, channels: Channels, frame: bytes) -> None:
         protocol = exchange_protocol(Channel.DHT)
         assert protocol is not None
-        super().__init__(channels.mux.open(proposal(protocol), self))
+        super().__init__(channels.mux.open(proposal(protocol), self, protocol))
         self._until = trio.current_time() + channels.board.limits.exchange_ms / 1000
         self.stream.write(prefix_length(frame))
         self.stream.finish()
@@ -308,7 +308,7 @@ class _OutboundExchanges(DiscardingListener):
     def __init__(self, channels: Channels, channel: Channel) -> None:
         protocol = exchange_protocol(channel)
         assert protocol is not None
-        super().__init__(channels.mux.open(proposal(protocol), self))
+        super().__init__(channels.mux.open(proposal(protocol), self, protocol))
         self.channel = channel
         self._channels = channels
         self._proposed: NegotiationInitiator | None = NegotiationInitiator(protocol)

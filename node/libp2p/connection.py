@@ -124,6 +124,8 @@ class Connection:
         self.peer: NodeId = stream.peer
         self.dialled = dialled
         self.closed = False
+        self.reason = ""
+        """Why the connection ended. It is empty if the swarm itself was stopped."""
         self.born = self.heard = trio.current_time()
         self._stream = stream
         self._early = early
@@ -132,6 +134,7 @@ class Connection:
         self._scope = trio.CancelScope()
         self._wakened = trio.Event()
         self._pinged = self.heard
+        self._is_timed = False
         self._stalled: dict[YamuxStream, tuple[int, float]] = {}
 
         def hand_over(stream: YamuxStream) -> None:
@@ -166,10 +169,11 @@ class Connection:
             with trio.CancelScope(shield=True):
                 await self._stream.aclose()
 
-    def close(self) -> None:
+    def close(self, reason: str = "") -> None:
         """Close the connection without sending anything more. All its streams are reset on return."""
         if not self.closed:
             self.closed = True
+            self.reason = self.reason or reason
             self.mux.close()
             self._scope.cancel()
             self._ended(self)
@@ -185,8 +189,12 @@ class Connection:
                 self.heard = trio.current_time()
                 if not self.closed:
                     mux.receive(data)
-        except (MalformedError, trio.BrokenResourceError, trio.ClosedResourceError):
-            pass  # any of these ends the connection
+            reason = "the peer closed the connection"
+        except MalformedError as error:
+            reason = f"the peer sent invalid data: {error}"
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            reason = "the connection broke"
+        self.reason = self.reason or reason
         both.cancel()
 
     async def _write(self, both: trio.CancelScope) -> None:
@@ -201,20 +209,25 @@ class Connection:
                     await self._stream.send(mux.take(PLAIN_BYTES_MAX))
                 if timer.cancelled_caught:
                     break
+            reason = f"the peer accepted no data for {patience:g} s"
         except (trio.BrokenResourceError, trio.ClosedResourceError):
-            pass
+            reason = "the connection broke"
+        self.reason = self.reason or reason
         both.cancel()
 
     def check_timeouts(self, now: float) -> None:
         """Send keepalives, close the connection if the peer is silent, and give up on stalled streams."""
         limits = self._limits
         if now - self.heard >= limits.dead_after_ms / 1000:
-            self.close()
+            self.close(f"the peer was silent for {limits.dead_after_ms / 1000:g} s")
             return
         idle = limits.keepalive_ms / 1000
         if now - self.heard >= idle and now - self._pinged >= idle:
             self._pinged = now
             self.mux.ping()
+        elif not self._is_timed:  # a busy connection needs no keepalive, so its round trip would stay unknown
+            self.mux.ping()
+        self._is_timed = True
         before = self._stalled
         self._stalled = {}
         for stream in self.mux.streams:

@@ -5,7 +5,7 @@ a DNS name therefore causes no lookup, and Lucid has no code to make one.
 """
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -48,16 +48,33 @@ class Backoff:
         """Return whether a peer is still in backoff at trio time `now`. An untried address in `known` overrides it."""
         if (entry := self._failed.get(peer)) is None:
             return False
-        wait = doubled(self._limits.backoff_ms, self._limits.backoff_most_ms, entry.failures - 1) / 1000
-        return now < entry.last + wait * entry.jitter and entry.tried.issuperset(known)
+        return now < self._backoff_end(entry) and entry.tried.issuperset(known)
 
     def rests(self, peer: NodeId, now: float, known: Iterable[bytes], *, is_alone: bool) -> bool:
         """Return whether it is too early for a routine dial. An untried address in `known` ends the rest."""
         if (entry := self._failed.get(peer)) is None:
             return False
+        return now < self._rest_end(entry, is_alone=is_alone) and entry.tried.issuperset(known)
+
+    def next_dial(self, peer: NodeId, now: float, *, is_alone: bool) -> float:
+        """Return the earliest time for a routine dial."""
+        if (entry := self._failed.get(peer)) is None:
+            return now
+        return max(now, self._backoff_end(entry), self._rest_end(entry, is_alone=is_alone))
+
+    def waive(self, peer: NodeId) -> None:
+        """End the current wait. If the next dial fails too, the backoff continues to grow."""
+        if (entry := self._failed.get(peer)) is not None:
+            self._failed[peer] = entry._replace(jitter=0)
+
+    def _backoff_end(self, entry: _Failure) -> float:
+        wait = doubled(self._limits.backoff_ms, self._limits.backoff_most_ms, entry.failures - 1) / 1000
+        return entry.last + wait * entry.jitter
+
+    def _rest_end(self, entry: _Failure, *, is_alone: bool) -> float:
         most_ms = self._limits.rest_alone_ms if is_alone else self._limits.rest_most_ms
         wait = min(most_ms / 1000, (entry.last - entry.first) / 10)
-        return now < entry.last + wait * entry.jitter and entry.tried.issuperset(known)
+        return entry.last + wait * entry.jitter
 
     def failed(self, peer: NodeId, now: float, tried: Iterable[bytes]) -> None:
         """Record a failed dial."""
@@ -113,7 +130,9 @@ class Dialler:
         handles = self._transport.handles
         return [address for address in self._locate(peer) if handles(address)][: self._limits.addresses]
 
-    async def dial(self, peer: NodeId) -> tuple[NoiseStream, bytes]:
+    async def dial(
+        self, peer: NodeId, on_failure: Callable[[bytes, str], object] = lambda _address, _reason: None
+    ) -> tuple[NoiseStream, bytes]:
         """Return a stream to the peer and any early data. Raises PeerUnreachableError or PeerRejectedError."""
         failure: PeerUnreachableError | PeerRejectedError = PeerUnreachableError(
             "no usable address is known for the peer"
@@ -127,6 +146,7 @@ class Dialler:
                     failure = error
                 except trio.TooSlowError:
                     failure = PeerUnreachableError("the peer did not respond in time")
+                on_failure(address, str(failure))
         raise failure
 
     async def _reach(self, address: bytes, peer: NodeId) -> tuple[NoiseStream, bytes]:

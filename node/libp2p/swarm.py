@@ -17,6 +17,7 @@ identify responds once and closes (libp2p/specs: ping/ping.md, identify/README.m
 import time
 from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -44,6 +45,7 @@ from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance, Listener, YamuxStream
 from node.net.event_queue import HostEventQueue
 from node.net.limits import SwarmLimits
+from node.net.link_history import LinkHistory, LinkStatus, ProtocolTraffic, merge_traffic
 from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, Transport, add_traffic
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Send
 
@@ -82,6 +84,7 @@ class InboundNegotiation(DiscardingListener):
             stream.consumed(len(data))
             return
         stream.consumed(len(data) - len(rest))
+        stream.protocol = name
         listener = self._settle(stream, name)
         if listener is None:
             stream.reset()
@@ -141,6 +144,8 @@ class Libp2pSwarm:
         self._handlers: dict[str, tuple[Handler, int]] = {}
         self._links: dict[NodeId, _Link] = {}
         self._closed_traffic = (0, 0)
+        self._closed_protocols: ProtocolTraffic = {}
+        self.history = LinkHistory(limits.failed_peers)
         self._dials: dict[NodeId, PendingDial] = {}
         self._proving: dict[trio.CancelScope, None] = {}
         self._numbers = 0
@@ -183,12 +188,11 @@ class Libp2pSwarm:
 
     def drop(self, peer: NodeId, reason: str) -> None:
         """Close the connection to a peer, if there is one."""
-        del reason
         with self._host_events:
             unheard = self._host_events.discard_peer(peer)
             if (link := self._links.get(peer)) is not None:
                 link.is_announced = link.is_announced and not unheard
-                link.connection.close()
+                link.connection.close(f"this node disconnected: {reason}")
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
         """Open a stream to a peer, dialling if necessary. Raises PeerUnreachableError or PeerRejectedError."""
@@ -218,6 +222,27 @@ class Libp2pSwarm:
     def total_traffic(self) -> tuple[int, int]:
         """Return the bytes received and sent on all connections, including closed ones."""
         return add_traffic(self._closed_traffic, *self.traffic().values())
+
+    def protocol_traffic(self) -> ProtocolTraffic:
+        """Return the data of each protocol on all connections, including closed ones, without framing."""
+        return merge_traffic(self._closed_protocols, *(link.connection.mux.traffic() for link in self._links.values()))
+
+    def connections(self) -> dict[NodeId, LinkStatus]:
+        """Describe the open connections."""
+        return {
+            one.peer: LinkStatus(one.born, one.dialled, one.mux.round_trip or None, one.mux.traffic())
+            for one in (link.connection for link in self._links.values())
+        }
+
+    def next_dial(self, peer: NodeId) -> float | None:
+        """Return the trio time before which a peer is not dialled routinely, or None while it is being dialled."""
+        if peer in self._dials:
+            return None
+        return self._backoff.next_dial(peer, trio.current_time(), is_alone=not self._links)
+
+    def allow_dial(self, peer: NodeId) -> None:
+        """Let the next dial of a peer ignore its backoff."""
+        self._backoff.waive(peer)
 
     # ------------------------------------------------------------------ connections
 
@@ -268,12 +293,17 @@ class Libp2pSwarm:
     async def _run_dial(self, peer: NodeId, dial: PendingDial) -> None:
         reached: tuple[NoiseStream, bytes] | None = None
         tried = self._dialler.addresses(peer)
+        reasons: dict[bytes, str] = {}
         with dial.scope:
             try:
-                reached = await self._dialler.dial(peer)
+                reached = await self._dialler.dial(peer, reasons.setdefault)
             except (PeerUnreachableError, PeerRejectedError) as failure:
                 dial.failure = failure
                 self._backoff.failed(peer, trio.current_time(), tried)
+                if peer not in self._links:
+                    # The first address is the current one. The others are usually outdated.
+                    address, reason = next(iter(reasons.items()), (None, str(failure)))
+                    self.history.dial_failed(peer, trio.current_time(), reason, address)
         if reached is not None and peer not in self._links:
             await self._carry(*reached, dialled=True)
         elif reached is not None:
@@ -334,7 +364,7 @@ class Libp2pSwarm:
         age = trio.current_time() - link.connection.born
         if self.me < peer and link.connection.dialled and age < self.limits.handshake_ms / 1000:
             return None  # simultaneous dials: ours wins
-        link.connection.close()
+        link.connection.close("the peer opened a new connection")
         return sealed, early
 
     async def _carry(self, sealed: NoiseStream, early: bytes, *, dialled: bool) -> None:
@@ -344,8 +374,10 @@ class Libp2pSwarm:
         )
         if not self._links:
             self._backoff.end_rests()
-        self._links[peer] = _Link(connection, Channels(connection.mux, peer, self._board, connection.close))
+        give_up = partial(connection.close, "the peer stopped reading this node's messages")
+        self._links[peer] = _Link(connection, Channels(connection.mux, peer, self._board, give_up))
         self._backoff.succeeded(peer)
+        self.history.connected(peer)
         self._host_events.deliver(PeerUp(peer, dialled))
         self._decide(peer)
         await connection.run()
@@ -355,6 +387,9 @@ class Libp2pSwarm:
         if link is not None and link.connection is connection:
             del self._links[connection.peer]
             self._closed_traffic = add_traffic(self._closed_traffic, connection.traffic)
+            self._closed_protocols = merge_traffic(self._closed_protocols, connection.mux.traffic())
+            if connection.reason:
+                self.history.lost(connection.peer, trio.current_time(), connection.reason)
             link.channels.close()
             if link.is_announced:
                 self._host_events.deliver(PeerLost(connection.peer))

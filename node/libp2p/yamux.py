@@ -20,6 +20,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from consensus.encoding import MalformedError
+from node.net.link_history import ProtocolTraffic, merge_traffic
 
 DATA, WINDOW, PING, GO_AWAY = range(4)
 SYN = 1
@@ -81,12 +82,15 @@ class YamuxStream:
         "_session",
         "_theirs",
         "_window",
+        "bytes_in",
+        "bytes_out",
         "ended",
         "granted_at",
         "grants",
         "listener",
         "number",
         "open",
+        "protocol",
         "queued",
     )
 
@@ -97,6 +101,9 @@ class YamuxStream:
         self.listener: Listener
         self.open = True
         self.ended = False
+        self.protocol = ""
+        """The protocol for which the stream's bytes count, once it is known."""
+        self.bytes_in = self.bytes_out = 0
         self.queued = 0
         self.grants = 0
         """The number of window updates from the peer."""
@@ -166,6 +173,11 @@ class YamuxStream:
     # ---- used only by the session ----
 
     @property
+    def traffic(self) -> ProtocolTraffic:
+        """The data received and sent."""
+        return {self.protocol: (self.bytes_in, self.bytes_out)} if self.protocol else {}
+
+    @property
     def widened(self) -> int:
         """The number of bytes by which the window has grown."""
         return self._room - WINDOW_BYTES
@@ -173,6 +185,7 @@ class YamuxStream:
     def accept(self, count: int) -> None:
         """Charge received bytes to the window. Raises MalformedError if they exceed it."""
         self._received -= count
+        self.bytes_in += count
         if self._received < 0:
             raise MalformedError("the peer sent more than the stream's window")
 
@@ -210,6 +223,7 @@ class YamuxStream:
             room -= len(part)
         body = b"".join(parts)
         self.queued -= len(body)
+        self.bytes_out += len(body)
         self._window -= len(body)
         out = _HEAD.pack(0, DATA, 0, self.number, len(body)) + body if body else b""
         if self._finished and not queue and not self._fin_sent:
@@ -260,6 +274,7 @@ class Yamux:
         self._body: YamuxStream | None = None
         self._body_left = 0
         self._body_flags = 0
+        self._ended_traffic: ProtocolTraffic = {}
         self.gone_away = False
         self.closed = False
 
@@ -273,10 +288,16 @@ class Yamux:
         """Whether there is output to take."""
         return bool(self._control or self._ready)
 
-    def open(self, first: bytes, listener: Listener) -> YamuxStream:
+    def traffic(self) -> ProtocolTraffic:
+        """Return the data of all streams so far."""
+        return merge_traffic(self._ended_traffic, *(stream.traffic for stream in self._streams.values()))
+
+    def open(self, first: bytes, listener: Listener, protocol: str = "") -> YamuxStream:
         """Open a stream. `first` is at most a few hundred bytes and is sent ahead of all queued data."""
         stream = YamuxStream(self, self._next, theirs=False)
         stream.listener = listener
+        stream.protocol = protocol
+        stream.bytes_out = len(first)
         self._next += 2
         if self.closed:
             stream.open = False
@@ -314,6 +335,7 @@ class Yamux:
         self._ready.clear()
         while self._streams:
             _, stream = self._streams.popitem()
+            self._ended_traffic = merge_traffic(self._ended_traffic, stream.traffic)
             self._allowance.left += stream.widened
             stream.open = False
             stream.listener.broken()
@@ -339,6 +361,7 @@ class Yamux:
         if self._streams.pop(stream.number, None) is not None:
             self._allowance.left += stream.widened
             self._theirs -= stream.theirs
+            self._ended_traffic = merge_traffic(self._ended_traffic, stream.traffic)
 
     def take(self, most: int) -> bytes:
         """Return about `most` bytes of output, and at least one frame if any is ready."""

@@ -42,7 +42,9 @@ class Loopback:
                 await socket.connect((HOST, int.from_bytes(address[-2:], "big")))
         except (OSError, trio.TooSlowError) as error:
             socket.close()
-            raise PeerUnreachableError(f"connection failed: {error}") from error
+            if isinstance(error, ConnectionRefusedError):
+                raise PeerUnreachableError("connection refused: nothing is listening at its address") from error
+            raise PeerUnreachableError(f"connection failed: {str(error) or 'it timed out'}") from error
         except BaseException:
             socket.close()
             raise

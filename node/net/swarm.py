@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from consensus.errors import LucidError
 from consensus.ids import NodeId
+from node.net.link_history import LinkHistory, LinkStatus, ProtocolTraffic
 from node.overlay.machine import Event, Send
 
 if TYPE_CHECKING:
@@ -90,6 +91,8 @@ class PeerStream(Protocol):
 class Swarm(Protocol):
     """All connections of one node."""
 
+    history: LinkHistory
+
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
         """Listen and carry traffic until cancelled, then close everything. Pass our addresses to `task_status`."""
 
@@ -110,3 +113,15 @@ class Swarm(Protocol):
 
     def total_traffic(self) -> tuple[int, int]:
         """Return the bytes received and sent on all connections, including closed ones."""
+
+    def protocol_traffic(self) -> ProtocolTraffic:
+        """Return the data of each protocol on all connections, including closed ones, without framing."""
+
+    def connections(self) -> dict[NodeId, LinkStatus]:
+        """Describe the open connections."""
+
+    def next_dial(self, peer: NodeId) -> float | None:
+        """Return the trio time before which a peer is not dialled routinely, or None while it is being dialled."""
+
+    def allow_dial(self, peer: NodeId) -> None:
+        """Let the next dial of a peer ignore its backoff."""

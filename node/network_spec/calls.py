@@ -39,6 +39,7 @@ class CreditBreakdown(TypedDict):
     registered: bool
     since_hour: Annotated[int | None, "The epoch of its registration."]
     registered_next: Annotated[bool, "Whether it has registered for the next era."]
+    first_lead_hour: NotRequired[Annotated[int, "If it is not registered: the earliest epoch in which it can lead."]]
     voter: bool
     votes_per_mille: Annotated[int, "The share of its voting duties that it fulfilled."]
     cap_mb: int

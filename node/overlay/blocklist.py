@@ -56,3 +56,7 @@ class Blocklist:
         """Return whether a peer is currently banned."""
         block = self._blocks.get(peer)
         return block is not None and now < block[0]
+
+    def active(self, now: Millis) -> dict[NodeId, Millis]:
+        """Return the end of each current ban."""
+        return {peer: end for peer, (end, _) in self._blocks.items() if now < end}

@@ -264,6 +264,10 @@ class Peer:
         """The connected peers, oldest first."""
         return tuple(self._up)
 
+    def bans(self, now: Millis) -> dict[NodeId, Millis]:
+        """Return the end of each current ban."""
+        return self._blocklist.active(now)
+
     # ------------------------------------------------------------------ the Machine interface
 
     def start(self, now: Millis) -> Sequence[Action]:

@@ -13,6 +13,7 @@ from node.control.declaration import DaemonCall
 from node.health import calls as health
 from node.jobs import calls as jobs
 from node.network_spec import calls as network
+from node.network_spec import inspection_calls as inspection
 from node.payouts import calls as payouts
 from node.payouts.address_requests import request_calls as payout_requests
 from node.payouts.books import books_calls as books
@@ -36,6 +37,7 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Shared desktops": _declared_in(sharing),
     "Jobs": _declared_in(jobs),
     "Network membership": _declared_in(network),
+    "Peers and blocks": _declared_in(inspection),
     "Storage for others": _declared_in(owners),
     "Keys": _declared_in(keys),
     "Settings": _declared_in(settings),

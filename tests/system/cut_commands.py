@@ -188,6 +188,7 @@ NOT_CUT = {
         "sessions, status, shares, shares list, shares link, access, access list, access link, machines, policy check",
         "keys show, keys client-auth, pair devices, backup destinations, backup list, store status, store owners",
         "network show, network members, service status, web account list, web token list, log, alerts, alerts rules",
+        "network peers, network ping, network lookup, network blocks",
         "report, metrics, update status, onion, explain, pool show, pool list, wallet, wallet keys, wallet read",
         "payroll check, payout check-kyc, payout requests, treasury routers, treasury read, governance list",
         "release show",

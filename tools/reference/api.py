@@ -24,7 +24,7 @@ SUBJECTS = {
     "sessions": ("Sessions", "Search"),
     "sharing": ("Shared desktops", "Jobs"),
     "node": ("Status", "Keys", "Settings", "Backups"),
-    "network": ("Network membership", "Storage for others", "Accounts", "Governance", "Pools"),
+    "network": ("Network membership", "Peers and blocks", "Storage for others", "Accounts", "Governance", "Pools"),
     "payouts": ("Payouts", "Payout requests", "Payout stages"),
     "treasury": ("Bookkeeping", "Treasury orders"),
 }

@@ -112,7 +112,7 @@ def _running_lines(home: Home, status: RunningStatus, backups: KnownBackups) -> 
     if status.get("identity_twice"):
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
     yield f"network    {status['network']} ({status['mode']})"
-    yield from _labelled("members", _member_lines(summary, is_isolated=is_isolated))
+    yield from _labelled("members", _member_lines(summary, status.get("dial_errors", {}), is_isolated=is_isolated))
     if finality is not None:
         yield from _labelled("voters", [summary.voters, *_voter_notes(finality, is_isolated=is_isolated)])
     if chain is not None:
@@ -131,16 +131,21 @@ def _running_lines(home: Home, status: RunningStatus, backups: KnownBackups) -> 
     yield from _failure_lines(status)
 
 
-def _member_lines(summary: NetworkSummary, *, is_isolated: bool) -> Iterator[str]:
+def _member_lines(summary: NetworkSummary, dial_errors: dict[str, str], *, is_isolated: bool) -> Iterator[str]:
     yield summary.attendance
-    shown = sorted(summary.members, key=lambda member: member.is_connected)[:MEMBERS_LISTED]
+    shown = sorted(summary.members, key=lambda one: (one.is_connected, one.node not in dial_errors))[:MEMBERS_LISTED]
     titles = [f"{one.name} ({one.node[:ID_DIGITS]})" if one.name else one.node[:ID_DIGITS] for one in shown]
     width = max(map(len, titles), default=0)
-    yield from (f"{title:<{width}}  {member.state}" for title, member in zip(titles, shown, strict=True))
+    for title, member in zip(titles, shown, strict=True):
+        yield f"{title:<{width}}  {member.state}"
+        if member.node in dial_errors:
+            yield f"{'':<{width}}  last dial: {dial_errors[member.node]}"
     if more := len(summary.members) - len(shown):
         yield f"and {more:,} more: `lucid-node network members` lists them"
     elif shown and not any(member.name for member in shown):
         yield "`lucid-node name ID NAME` gives a member a name"
+    if dial_errors:
+        yield "`lucid-node network peers` shows when and where each dial failed"
     if is_isolated:
         yield ISOLATED
 

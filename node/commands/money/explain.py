@@ -35,6 +35,11 @@ def _format_explanation(score: CreditBreakdown, when: EpochFormatter, names: Pee
     if score["entity"] != score["node"]:
         yield f"pool        {score['entity']}"
     yield f"registered  {since}; for the next era: {following}"
+    if "first_lead_hour" in score:
+        yield (
+            f"can lead    from {when(score['first_lead_hour'])} at the earliest, if it stays online: "
+            "it registers by itself for a new era, or sooner once the voters admit it"
+        )
     if score["expelled_hour"] is not None:
         yield f"expelled    at {when(score['expelled_hour'])}: it signed two conflicting messages"
     voter = f"{score['votes_per_mille']} ‰ of the votes due in the last 24 epochs" if score["voter"] else "not a voter"

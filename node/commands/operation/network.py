@@ -16,7 +16,7 @@ from consensus.replicas.terms import COPIES_MAX
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.following import follow_revision
 from node.commands.money.payout_stages import announce_stages
-from node.commands.operation import upgrade, voters
+from node.commands.operation import inspection, upgrade, voters
 from node.commands.options import CommandParser, logged, not_logged
 from node.commands.traffic_text import show_expected_traffic
 from node.exits import DONE, NO, CommandError, UsageError
@@ -372,6 +372,7 @@ def define_network(parser: CommandParser) -> None:
         "upgrade", "adopt newer rules or storage terms, as the founder or a voter", upgrade.define_upgrade
     )
     voters.add_commands(parser)
+    inspection.add_commands(parser)
 
 
 def _define_invite(parser: CommandParser) -> None:

@@ -79,6 +79,8 @@ def _notes(known: MemberList) -> Iterator[str]:
         yield "`lucid-node name ID NAME` gives a member a name, which other members do not see."
     if any(row["admitted"] is False and not (row.get("excluded") or row.get("no_vote")) for row in known["members"]):
         yield _DISMISSAL
+    if not all(row["connected"] for row in others):
+        yield "`lucid-node network peers` shows why a member is not connected."
     is_isolated = bool(others) and not any(row["connected"] for row in others)
     if "own_problem" not in known["finality"]:
         finality = known["finality"].copy()

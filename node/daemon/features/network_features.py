@@ -122,6 +122,10 @@ class PresenceFeature:
             context.host.submit(policy)
         return policy
 
+    def always_on(self) -> frozenset[NodeId]:
+        """Return the members that are preferred for one copy of each chunk."""
+        return frozenset() if self._policy is None else self._policy.always_on
+
     def _departure_waits(self) -> list[DepartureWait]:
         context = self._context
         if not context.offering.is_leaving:

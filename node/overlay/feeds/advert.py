@@ -49,6 +49,15 @@ class Advert:
         """Whether the node has storage protocol 2: listing an owner's replicas, repairing old chunks, revocations."""
         return self.has_flag(STORAGE_2)
 
+    @property
+    def release(self) -> str | None:
+        """The release that the node claims to run. It ends in "…" if the flags may have cut it short."""
+        match self.program.split():
+            case ["lucid-node", release, *_] if release[0].isdigit():
+                return release if len(self.program) < 32 else f"{release}…"
+            case _:
+                return None
+
     def has_flag(self, flag: str) -> bool:
         """Return whether `program` lists a flag."""
         return flag in self.program.split()

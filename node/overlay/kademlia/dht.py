@@ -357,7 +357,8 @@ class Dht:
         match call.order:
             case queries.FindNode(target, is_key):
                 is_found = bool(nearest) and (is_key or nearest[0] == target)
-                self._finish(now, call, queries.NodesFound(tuple(nearest), is_found, effort), is_found, actions)
+                steps = () if call.number is None else call.lookup.steps()
+                self._finish(now, call, queries.NodesFound(tuple(nearest), is_found, effort, steps), is_found, actions)
             case queries.PutValue() if call.value is not None:
                 self._store_on_nearest(now, call, call.value, nearest, actions)
             case queries.GetValue():

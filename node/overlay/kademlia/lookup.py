@@ -43,7 +43,7 @@ Source: Kademlia §2.3; Baumgart and Mies, S/Kademlia (2007) §4.4; libp2p specs
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.routing import key_position
@@ -73,6 +73,16 @@ class LookupLimits:
     queries: int = 120  # four times what a network of 10,000 honest nodes needs
     candidates: int = 128  # nearest candidates kept per path
     lies: int = 3  # failed referrals before a peer's other referrals may be skipped
+
+
+class LookupStep(NamedTuple):
+    """A peer that a lookup has queried."""
+
+    hop: int
+    distance: int
+    node: NodeId
+    introducer: NodeId | None
+    state: int
 
 
 class _Candidate:
@@ -282,6 +292,14 @@ class Lookup:
         """Return the number of queries on the path to the nearest responding peer, or 0 if none responded."""
         answered = [candidate for candidate in self._candidates.values() if candidate.state == ANSWERED]
         return min(answered, key=_distance).depth if answered else 0
+
+    def steps(self) -> tuple[LookupStep, ...]:
+        """Return the queried peers by hop, and within a hop the nearest last."""
+        asked = [candidate for candidate in self._candidates.values() if candidate.state != NEW]
+        asked.sort(key=lambda candidate: (candidate.depth, -candidate.distance))
+        return tuple(
+            LookupStep(one.depth, one.distance, one.node, self.introducer(one.node), one.state) for one in asked
+        )
 
     def introducer(self, node: NodeId) -> NodeId | None:
         """Return the peer that first referred us to `node`, or None if the lookup started with it."""

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeAlias
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
-from node.overlay.kademlia.lookup import Lookup
+from node.overlay.kademlia.lookup import Lookup, LookupStep
 from node.overlay.kademlia.stored_values import ValidatedValue
 from node.overlay.kademlia.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad
 from node.overlay.wire import node_id, peer_id
@@ -93,6 +93,7 @@ class NodesFound(NamedTuple):
     found: bool
     """Whether the target is among them. For a key, whether any peer responded."""
     effort: Effort
+    steps: tuple[LookupStep, ...] = ()
 
 
 class ValuePut(NamedTuple):

@@ -196,6 +196,11 @@ class Table:
         nodes = self._nodes
         return [nodes[at] for at in positions[:count]]
 
+    def listing(self) -> list[tuple[int, NodeId, Millis]]:
+        """Return each contact's bucket, ID and last response, nearest first."""
+        nearest = sorted(self._nodes, key=lambda at: at ^ self._me)
+        return [((at ^ self._me).bit_length(), self._nodes[at], self._heard[at]) for at in nearest]
+
     def touch(self, now: Millis, target: int) -> None:
         """Record a lookup for a point, which marks its bucket as fresh."""
         self._touched[(target ^ self._me).bit_length()] = now

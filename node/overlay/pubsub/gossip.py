@@ -119,6 +119,10 @@ class Gossip:
         """Return the peers in our mesh for a topic."""
         return tuple(self._meshes.of.get(topic, ()))
 
+    def meshes_of(self, peer: NodeId) -> list[str]:
+        """Return the topics in whose meshes we have a peer."""
+        return sorted(topic for topic, mesh in self._meshes.of.items() if peer in mesh)
+
     @property
     def meshed(self) -> Collection[NodeId]:
         """The peers in any of our meshes."""

@@ -18,6 +18,7 @@ from node.libp2p.channels import exchange_protocol
 from node.libp2p.dialling import Backoff, PendingDial
 from node.net.event_queue import HostEventQueue
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
+from node.net.link_history import LinkHistory, LinkStatus, ProtocolTraffic
 from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, add_traffic
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send
 from node.testbed.doubles.pipes import MemoryStream, stream_pair
@@ -96,6 +97,7 @@ class _End:
     """Whether the peer has disconnected. Frames already queued are still delivered."""
     up: bool = False
     """Whether PeerUp has been delivered or queued."""
+    born: float = field(default_factory=trio.current_time)
     received: int = 0
     sent: int = 0
 
@@ -131,6 +133,7 @@ class MemorySwarm:
         self.limits = limits
         self.links: dict[NodeId, _End] = {}
         self._closed_traffic = (0, 0)
+        self.history = LinkHistory(limits.failed_peers)
         self._meeting = meeting
         self._locate = locate
         self._backoff = Backoff(limits, rng)
@@ -210,6 +213,24 @@ class MemorySwarm:
         """Return the bytes received and sent on all links, including closed ones."""
         return add_traffic(self._closed_traffic, *self.traffic().values())
 
+    def protocol_traffic(self) -> ProtocolTraffic:
+        """Return nothing, because links in memory count only their totals."""
+        return {}
+
+    def connections(self) -> dict[NodeId, LinkStatus]:
+        """Describe the open links."""
+        return {peer: LinkStatus(end.born, end.dialled, None, {}) for peer, end in self.links.items()}
+
+    def next_dial(self, peer: NodeId) -> float | None:
+        """Return the trio time before which a peer is not dialled routinely, or None while it is being dialled."""
+        if peer in self._dials:
+            return None
+        return self._backoff.next_dial(peer, trio.current_time(), is_alone=not self.links)
+
+    def allow_dial(self, peer: NodeId) -> None:
+        """Let the next dial of a peer ignore its backoff."""
+        self._backoff.waive(peer)
+
     # Links
 
     def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> PendingDial | None:
@@ -230,6 +251,7 @@ class MemorySwarm:
                 self._join(self._find(peer), peer)
             except (PeerUnreachableError, PeerRejectedError) as failure:
                 dial.failure = failure
+                self.history.dial_failed(peer, trio.current_time(), str(failure), None)
                 self._backoff.failed(peer, trio.current_time(), self._locate(peer))
         self._decide(peer)
 
@@ -259,6 +281,7 @@ class MemorySwarm:
                 end.swarm.hang_up(before)
             end.swarm.links[end.peer] = end
             end.swarm._backoff.succeeded(end.peer)
+            end.swarm.history.connected(end.peer)
             end.swarm.notice(end)
         remote._decide(self.me)
 

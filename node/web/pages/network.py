@@ -31,6 +31,7 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.forms.refusals import about_field
 from node.web.owner_check import check_launcher
+from node.web.pages.network_pictures import NetworkPictures, network_pictures
 from node.web.rendering import localizer_of, page, restart_page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.network import MEMBERS_SHOWN, offered_gb
@@ -41,6 +42,7 @@ router: Final = APIRouter()
 class _NetworkView(TypedDict):
     facts: RunningStatus
     summary: NetworkSummary
+    pictures: NetworkPictures
     findings: list[Finding]
     members_shown: int
     credit_limit: int
@@ -59,6 +61,7 @@ def network(home: Home, words: Language = ENGLISH) -> _NetworkView:
     return {
         "facts": status,
         "summary": summarise_network(home, status, words),
+        "pictures": network_pictures(home),
         "findings": findings,
         "members_shown": MEMBERS_SHOWN,
         "credit_limit": credit_limit_bytes(status["replicas_held"], status["replica_bytes"]),

@@ -198,3 +198,17 @@ def test_session_storage_shows_replication_progress_and_payment_slot() -> None:
             f"3 chunks with receipts from at least 2 storage nodes, {challenge}, a reward requires three storage nodes"
         )
         assert ("reward calculated in slot 72" in _format_storage({**storage, "held": 3})) == bool(closed)
+
+
+@pytest.mark.parametrize("work", [None, Work(100, 40, 900)])
+@pytest.mark.parametrize("joins", [8, 11])
+def test_newcomer_can_first_lead_when_it_was_told(work: Work | None, joins: int) -> None:
+    cluster = Cluster(2, replace(DEVNET, era_hours=4), work=work, rules_2_era=0, guests=1)
+    participant, newcomer = cluster.up[0].participant, cluster.builder.nodes[2]
+    cluster.stop(2)
+    cluster.run(joins * DEVNET.hour_slots, 1)
+    cluster.start(2)
+    told = credit_breakdown(participant, newcomer)["first_lead_hour"]
+    for epoch in (told - 1, told):
+        cluster.run(epoch * DEVNET.hour_slots, 1)
+        assert bool(weights_checkpoint(participant.next()[0]).weights.get(newcomer)) == (epoch == told)

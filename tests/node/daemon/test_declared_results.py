@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from consensus.ids import NodeId
 from node.exits import UsageError
 from node.web.call_catalog import CALLS
 from tests.node.control.declared import checked_call
@@ -34,6 +35,17 @@ async def test_the_results_of_a_running_daemon_are_as_declared(tmp_path: Path) -
         assert (await call("sessions"))["sessions"]
         for name in ("leaks", "explain", "members", "anchors", "devices", "rewards", "leave", "desks", "collect"):
             await call(name)
+        for name in ("peers", "routing_table", "blocks"):
+            await call(name)
+        assert "no usable address" in (await call("ping", node="ab" * 32))["reason"]
+        assert not (await call("lookup", node="ab" * 32))["found"]
+        daemon.peer.refuse(daemon.host.clock.now(), NodeId(b"\xab" * 32))
+        (banned,) = (await call("peers"))["peers"]
+        assert (banned["state"], banned["next_attempt"]) == ("banned", banned["banned_until"])
+        assert "has banned it" in (await call("ping", node="ab" * 32))["reason"]
+        for name, wrong in (("ping", {"node": "x"}), ("lookup", {"node": daemon.me.hex()}), ("blocks", {"slots": 241})):
+            with pytest.raises(UsageError):
+                await call(name, **wrong)
         assert (await call("governance"))["parameters"]
         assert (await call("holdings", times=[made.opening.started]))["holdings"]
         await call("chain_sessions", hours=1)

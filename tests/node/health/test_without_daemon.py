@@ -1,5 +1,9 @@
 """What `status`, `doctor` and `alerts` say while no daemon listens."""
 
+import os
+import signal
+import subprocess
+import sys
 from random import Random
 from unittest.mock import Mock
 
@@ -11,6 +15,7 @@ from node.commands.operation.network import _report_joined
 from node.health.check_home import all_records
 from node.health.doctor import check_daemon
 from node.health.status import status_of
+from node.health.verdict import status_verdict
 from node.home.data_directory import Home
 from node.store.chainrows import open_rows
 from node.store.damage_reports import recording_crashes
@@ -58,3 +63,20 @@ def test_joining_warns_of_a_missing_replica_directory(home, tmp_path, monkeypatc
     home.write_settings({"replicas_at": str(tmp_path / name)})
     _report_joined(Mock(), home, console := Mock())
     assert console.warn.called == bool(name)
+
+
+def test_silent_daemon_is_frozen_only_if_it_does_no_work(home, monkeypatch):
+    for module in ("node.control.client", "node.health.doctor"):
+        monkeypatch.setattr(f"{module}.PATIENCE_S", 0.1)
+    spin = "import socket\ns = socket.socket(socket.AF_UNIX); s.bind('control'); s.listen(); print()\nwhile True: pass"
+    with subprocess.Popen([sys.executable, "-uc", spin], cwd=home.path, stdout=subprocess.PIPE) as daemon:
+        try:
+            daemon.stdout.readline()
+            status = status_of(home)
+            assert (status["daemon"], "kill" in status["reason"]) == ("busy", False)
+            assert codes(check_daemon, home)[0] == status_verdict(home, status).code == "daemon.busy"
+            daemon.send_signal(signal.SIGSTOP)
+            os.waitpid(daemon.pid, os.WUNTRACED)
+            assert (status_of(home)["daemon"], codes(check_daemon, home)[0]) == ("frozen", "daemon.frozen")
+        finally:
+            daemon.kill()

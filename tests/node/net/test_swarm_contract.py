@@ -9,7 +9,10 @@ import trio.testing
 from trio.testing import MockClock
 
 from consensus.ids import NodeId
+from node.libp2p.ping import ping
+from node.libp2p.swarm import PING
 from node.net.limits import SwarmLimits
+from node.net.link_history import LinkHistory
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError
 from node.overlay.machine import Channel, Event, Failed, PeerLost, PeerUp, Received, Send
 from tests.node.net.swarms import MemoryRig, Node, OnionRig, Rig, SocketRig, until
@@ -538,3 +541,45 @@ async def test_post_during_delivery_does_not_reenter_host(rig: Rig, mock_clock: 
     await a.lost(b)
     await a.fails(STRANGER, 1)
     assert depth == [1, 1, 1], "the frame, the failure, the loss; each by itself"
+
+
+# What an operator sees
+
+
+async def test_failed_dials_keep_their_cause_and_report_it_once(rig: Rig, mock_clock: MockClock) -> None:
+    a, b = await rig.node(1), await rig.node(2)
+    reported = list[str]()
+    a.swarm.history.on_change = lambda _peer, failure: reported.append(failure.reason)
+    del rig.known[b.id]
+    for _ in range(3):
+        with pytest.raises(PeerUnreachableError, match="no usable address"):
+            await ping(a.swarm, b.id)
+    assert (reported, a.swarm.history.failures[b.id].dials) == (["no usable address is known for the peer"], 3)
+    assert a.swarm.next_dial(b.id) == pytest.approx(trio.current_time() + 4, abs=1)
+    await b.connected(a)
+    assert (a.swarm.history.failures, a.swarm.connections()[b.id].dialled) == ({}, False)
+
+
+async def test_traffic_and_the_reason_outlast_a_connection(nursery: trio.Nursery, mock_clock: MockClock) -> None:
+    a, b = await pair(SocketRig(nursery))
+    await ping(a.swarm, b.id)
+    a.post(b, bytes(5000))
+    await b.hears(bytes(5000))
+    traffic = a.swarm.connections()[b.id].traffic
+    assert 32 < traffic[PING][0] == traffic[PING][1] < 100
+    assert 5000 < traffic[Channel.LOGS][1] == b.swarm.protocol_traffic()[Channel.LOGS][0] < 5100
+    a.swarm.drop(b.id, "enough")
+    assert a.swarm.protocol_traffic() == traffic
+    assert a.swarm.history.failures[b.id].reason == "this node disconnected: enough"
+
+
+def test_history_of_failures_is_bounded() -> None:
+    history, reported = LinkHistory(2), list[int]()
+    history.on_change = lambda _peer, failure: reported.append(len(failure.reason))
+    for number in range(20):
+        history.dial_failed(STRANGER, number, f"{number} " * 1000, None)
+    assert reported == [240] * 8
+    others = [NodeId(bytes([number]) * 32) for number in range(2)]
+    for peer in others:
+        history.lost(peer, 20, "closed")
+    assert (list(history.failures), history.failed_dials) == (others, 20)

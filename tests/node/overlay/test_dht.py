@@ -1,6 +1,7 @@
 import random
 from itertools import count
 from types import FunctionType, MethodType
+from unittest.mock import ANY
 
 import pytest
 from hypothesis import example, given, settings
@@ -9,7 +10,7 @@ from hypothesis import strategies as st
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.answers import Quota, QuotaLimits
 from node.overlay.kademlia.dht import SWEEP, UPKEEP, Dht, DhtLimits
-from node.overlay.kademlia.lookup import LookupLimits
+from node.overlay.kademlia.lookup import ANSWERED, LookupLimits, LookupStep
 from node.overlay.kademlia.published import PROVIDED, TABLE, VALUE, PublishLimits
 from node.overlay.kademlia.queries import (
     Bootstrap,
@@ -400,9 +401,13 @@ def test_find_node_queries_nearest_contact_and_follows_response() -> None:
         Noted(Located(target, (b"onion",))),
         Send(target, Channel.DHT, question, 2),
     ]
+    steps = (
+        LookupStep(1, key_position(PEER) ^ key_position(target), PEER, None, ANSWERED),
+        LookupStep(2, 0, target, PEER, ANSWERED),
+    )
     assert part.on_frame(Millis(START + 2000), target, kad_frame(KadType.FIND_NODE, peer_id(target)), 2) == [
         Noted(LookedUp("find_node", peer_id(target), ok=True, hops=2, queries=2, ms=2000)),
-        Finished(5, NodesFound((target, PEER), found=True, effort=Effort(2, 2, 2, 2000))),
+        Finished(5, NodesFound((target, PEER), found=True, effort=Effort(2, 2, 2, 2000), steps=steps)),
     ]
     assert target in part.table
 
@@ -417,7 +422,7 @@ def test_invalid_response_counts_as_no_response() -> None:
         assert [type(action) for action in actions] == [Noted]
         assert state(part) == before
     actions = part.on_timer(Millis(START + LIMITS.lookup.whole_ms), SWEEP)
-    assert actions[-1] == Finished(5, NodesFound((), found=False, effort=Effort(0, 1, 0, 60_000)))
+    assert actions[-1] == Finished(5, NodesFound((), found=False, effort=Effort(0, 1, 0, 60_000), steps=(ANY,)))
 
 
 def test_get_returns_newest_of_quorum_and_repairs_stale_nodes() -> None:
