@@ -9,10 +9,10 @@ import trio
 
 from consensus.ids import NodeId
 from node.chain.follower import Chain
-from node.chain.recent_slots import RecentSlots
 from node.control.declaration import NoFields
 from node.control.server import Request
 from node.daemon.context import DaemonContext
+from node.daemon.recent_slots import RecentSlots
 from node.exits import UnavailableError, UsageError
 from node.home.peer_names import PeerNames
 from node.libp2p.ping import ping

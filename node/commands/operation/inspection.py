@@ -21,7 +21,18 @@ _Title = Callable[[str], str]
 
 _POLL_S: Final = 1.0
 _MEMBER_HELP: Final = f"a member's name, or at least {PREFIX_DIGITS} digits of its ID"
-_SLOT_COLUMNS: Final = ("SLOT", "UTC", "LEADER", "RANK", "VOTES", "ANCHORS", "FULL", "FINAL", "MISSED BY")
+_SLOT_COLUMNS: Final = (
+    "SLOT",
+    "UTC",
+    "LEADER".ljust(20),
+    "RANK".ljust(8),
+    "VOTES",
+    "ANCHORS",
+    "FULL",
+    "FINAL",
+    "MISSED BY",
+)
+"""Two are padded, so that the later lines of `--follow` fit below them."""
 _NOT_CURRENT: Final = (
     "This node is catching up or reaches no other member, so the others may have published blocks that it lacks."
 )
@@ -174,13 +185,13 @@ def lookup(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"The routing table has {format_count(len(rows), 'contact')}.")
         console.result(table)
         return DONE
-    found = ask(home.path, calls.LOOKUP, calls.PeerArguments(node=_node_id(home, args.node)))
-    console.say(*_lookup_lines(found, title))
-    console.result(found)
-    return DONE if found["found"] else NO
+    result = ask(home.path, calls.LOOKUP, calls.PeerArguments(node=_node_id(home, args.node)))
+    console.say(*_lookup_lines(result, title))
+    console.result(result)
+    return DONE if result["found"] else NO
 
 
-def _lookup_lines(found: calls.LookupResult, title: _Title) -> Iterator[str]:
+def _lookup_lines(result: calls.LookupResult, title: _Title) -> Iterator[str]:
     rows = [
         (
             str(query["hop"]),
@@ -189,17 +200,17 @@ def _lookup_lines(found: calls.LookupResult, title: _Title) -> Iterator[str]:
             title(query["via"]) if query["via"] else "this node",
             query["outcome"] + (f": {query['reason']}" if query["reason"] else ""),
         )
-        for query in found["queries"]
+        for query in result["queries"]
     ]
     if rows:
         yield from _table([("HOP", "ASKED", "DISTANCE", "NAMED BY", "OUTCOME"), *rows])
-    target = title(found["node"])
-    if found["found"]:
-        yield f"Found {target} after {format_count(found['hops'], 'hop')} and {found['ms']:,} ms."
-        yield from (f"  {address}" for address in found["addresses"])
-    elif any(query["node"] == found["node"] for query in found["queries"]):
+    target = title(result["node"])
+    if result["found"]:
+        yield f"Found {target} after {format_count(result['hops'], 'hop')} and {result['ms']:,} ms."
+        yield from (f"  {address}" for address in result["addresses"])
+    elif any(query["node"] == result["node"] for query in result["queries"]):
         yield f"{target} is known, but did not answer."
-    elif found["hops"]:
+    elif result["hops"]:
         yield f"No node that answered knows {target}: it is offline, or not in this network."
     else:
         yield "No node answered: `lucid-node network peers` shows why."
@@ -259,7 +270,7 @@ def _slot_table(rows: Sequence[calls.SlotRow], title: _Title) -> list[str]:
 def _slot_cells(row: calls.SlotRow, title: _Title) -> tuple[str, ...]:
     content = ("no block", "", "", "", "")
     if block := row["block"]:
-        rank = "fallback" if block["rank"] is None else f"{block['rank']:<8}"
+        rank = "fallback" if block["rank"] is None else str(block["rank"])
         content = (title(block["leader"]), rank, str(block["votes"]), str(block["anchors"]), f"{block['fullness']} %")
     missed = "unknown" if row["missed"] is None else ", ".join(map(title, row["missed"]))
     began = time.strftime("%H:%M:%S", time.gmtime(row["time"] // 1000))

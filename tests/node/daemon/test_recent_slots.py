@@ -4,9 +4,9 @@ from io import StringIO
 
 import pytest
 
-from node.chain import recent_slots
 from node.chain.execution.rlp_limits import encode_rlp
-from node.chain.recent_slots import RecentSlots
+from node.daemon import recent_slots
+from node.daemon.recent_slots import RecentSlots
 from node.runtime.log import EventLog
 from tests.consensus.clusters import Cluster
 

@@ -24,6 +24,7 @@ from node.chain.execution.transactions import read
 from node.network_spec.inspection_calls import SLOTS_MAX, BlockSummary, SlotRow
 from node.runtime.log import EventLog
 
+_ANCHORS: Final = bytes(ADDRESSES["LucidAnchors"])
 _GAS_USED_FIELD: Final = 10
 """Its position in an Ethereum block header."""
 
@@ -131,7 +132,7 @@ class RecentSlots:
         header, transactions, *_ = decode_rlp(split(block.body.payload)[1])
         encoded = [one if isinstance(one, bytes) else encode_rlp(one) for one in transactions]
         # Reading a transaction recovers its sender, so those that cannot be anchors are skipped.
-        anchors = sum(is_anchor(read(one, self._chain_id)) for one in encoded if ADDRESSES["LucidAnchors"] in one)
+        anchors = sum(is_anchor(read(one, self._chain_id)) for one in encoded if _ANCHORS in one)
         gas_used = int.from_bytes(header[_GAS_USED_FIELD], "big")
         return BlockSummary(
             id=name.hex(),
