@@ -130,6 +130,7 @@ def identify(known: DestinationCache, secrets: Secrets, *, init: bool = False) -
         known.claim(sorted(earlier))
     sighting.mark()
     sighting.save()
+    sighting.remove_first_tags()
     if (twin := sighting.twin) is not None:
         warning = (
             f"{store.title} looks like {twin.name}, but lacks what was last written there, so one is a clone of the "
@@ -277,6 +278,9 @@ class _Sighting:
         elif is_copy and not own.is_bucket and (own.is_new or own not in self.destinations):
             with suppress(UnavailableError):  # on a full disk, its location has to identify it
                 self._write_marker(os.urandom(16).hex())
+
+    def remove_first_tags(self) -> None:
+        """Remove what `backup add` has left. Until the marker is saved, nothing else identifies the disk."""
         for each in self._added:
             if each.tag not in {"", self._key.marker}:
                 with suppress(DeleteRefusedError):

@@ -1114,6 +1114,8 @@ def write_streams(result: Result, streams: list[IO[bytes]], directory: str) -> N
         with open(os.path.join(directory, ("video.mp4", "audit.jsonl", "sound.mp4")[stream]), "xb") as output:
             streams[stream].seek(0)
             shutil.copyfileobj(streams[stream], output)
+            output.flush()
+            os.fsync(output.fileno())
 
 
 def main(argv: list[str] | None = None) -> int:

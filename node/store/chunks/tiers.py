@@ -324,6 +324,7 @@ class TieredChunks(ChunkFiles):
         for suffix in (_SENDING, ""):
             with suppress(FileNotFoundError):
                 self._note(digest, suffix).rename(self._note(digest, _GONE))
+                durable.sync(self._note(digest, _GONE).parent)  # nothing else remembers the object of a deleted chunk
 
     def tidy(self, remove: Callable[[Digest, str], bool] | None = None) -> int:
         """Remove the objects of deleted chunks, and return their number. Raises ChunksUnavailableError.
