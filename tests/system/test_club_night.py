@@ -18,7 +18,7 @@ from tests.system.waiting import awaited
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.wall_clock, pytest.mark.timeout(1500)]
 
 PI, OWNER, LAPTOPS = 0, 11, range(1, 12)
-TIMING = ("slot_s=3", "hour_slots=4", "era_hours=100", "month_hours=100", "rank_ms=300", "vote_ms=2000")
+TIMING = ("slot_s=3", "hour_slots=4", "era_hours=4", "miss_hours=720", "month_hours=100", "rank_ms=250", "vote_ms=1950")
 
 
 def deposits_on(homes, numbers):

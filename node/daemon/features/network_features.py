@@ -114,8 +114,9 @@ class PresenceFeature:
     def _update_policy(self) -> StoragePolicy:
         context = self._context
         state = None if context.chain is None else context.chain.participant.next()[0]
-        if state is not None and state.at_final.epoch != self._judged_epoch:
-            self._judged_epoch, self._always_on = state.at_final.epoch, always_on_members(state.at_final)
+        if context.chain is not None and state is not None and state.at_final.epoch != self._judged_epoch:
+            led_epochs = context.chain.participant.params.miss_hours
+            self._judged_epoch, self._always_on = state.at_final.epoch, always_on_members(state.at_final, led_epochs)
         policy = storage_policy(context, state, self._settings.current(), self._always_on)
         if policy != self._policy:
             self._policy = policy

@@ -20,13 +20,21 @@ LEAST_EPOCHS: Final = 24
 ALWAYS_ON_PER_MILLE: Final = 900
 
 
-def always_on_members(final: Checkpoint) -> frozenset[NodeId]:
-    """Return the members that a final checkpoint shows to be always on. It reads every report of a week."""
-    epochs = {settled.epoch: settled for settled in final.tally.epochs[-JUDGED_EPOCHS:]}
+def always_on_members(final: Checkpoint, led_epochs: int = JUDGED_EPOCHS) -> frozenset[NodeId]:
+    """Return the members that a final checkpoint shows to be always on. It reads every report of a week.
+
+    `led_epochs` is the time for which the chain remembers proposers, which on a devnet is shorter.
+    """
+    if len(final.tally.epochs) < LEAST_EPOCHS:
+        return frozenset()
+    first = final.epoch - led_epochs
+    epochs = {settled.epoch: settled for settled in final.tally.epochs[-JUDGED_EPOCHS:] if settled.epoch >= first}
     uptimes = Counter[bytes]()
     for settled in epochs.values():
         uptimes.update({node: credit.uptime for node, credit in settled.entries()})
-    for node in uptimes.keys() & final.led.keys():  # a pool's blocks do not say which of its nodes was on
+    for node in (
+        final.led.keys() & final.registry.members.keys()
+    ):  # a pool's blocks do not say which of its nodes was on
         led = set(final.led[node])
         beside = {epoch + step for epoch in led for step in (-1, 1)}.difference(final.misses.get(node, ()))
         for epoch in (led | beside) & epochs.keys():
@@ -37,5 +45,5 @@ def always_on_members(final: Checkpoint) -> frozenset[NodeId]:
 
 def with_enough_uptime(uptimes: Mapping[bytes, int], epochs: int) -> frozenset[NodeId]:
     """Return the nodes that count as always on, from the sums of their uptimes in thousandths over some epochs."""
-    least = ALWAYS_ON_PER_MILLE * max(LEAST_EPOCHS, epochs)
+    least = ALWAYS_ON_PER_MILLE * epochs
     return frozenset(NodeId(node) for node, uptime in uptimes.items() if uptime >= least)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from consensus.members.registry import genesis_registry
 from consensus.members.tally import Credit, EpochCredits, recompute
 from consensus.replicas.terms import StorageTerms
 from node.overlay.replica_protocol.host_messages import Fetch, StoragePolicy
@@ -18,12 +19,13 @@ PI, LAPTOP = node_id(1), node_id(2)
 POLICY = StoragePolicy(always_on=frozenset([PI]), is_current=True)
 
 
-def judged(epochs, reported, led=None):
+def judged(epochs, reported, led=None, led_epochs=720):
     def settled(epoch):
         return EpochCredits.of(epoch, [(n, Credit(1, 0, 1, 1000)) for n in sorted(reported) if epoch in reported[n]])
 
     tally = recompute(map(settled, range(epochs)))
-    return always_on_members(replace(ChainBuilder(2).genesis.checkpoint, tally=tally, led=led or {}))
+    final = replace(ChainBuilder(2).genesis.checkpoint, epoch=epochs, registry=genesis_registry([PI, LAPTOP], {}))
+    return always_on_members(replace(final, tally=tally, led=led or {}), led_epochs)
 
 
 def test_the_last_week_of_reports_decides():
@@ -35,6 +37,7 @@ def test_the_last_week_of_reports_decides():
 def test_blocks_vouch_for_the_night_in_which_the_witnesses_sleep():
     day = [epoch for epoch in range(168) if 8 <= epoch % 24 < 23]
     assert judged(168, {PI: day, LAPTOP: day}, {PI: range(0, 168, 3), LAPTOP: day}) == {PI}
+    assert judged(168, {}, {PI: range(156, 168)}, led_epochs=12) == {PI}
 
 
 def club(number):
@@ -57,7 +60,7 @@ def on_pi(world, chunks):
 def test_new_chunks_get_all_copies_whether_the_pi_is_full_or_leaves(space):
     world = club(4)
     announce(world, POLICY)
-    set_quota(world, PI, space * len(DATA) + len(DATA) // 2)
+    set_quota(world, PI, space * len(DATA) * 6 // 5)  # a part is reserved for other owners
     chunks = record(world)
     assert (on_pi(world, chunks), copies_of_each(world, chunks)) == (space, [4] * 8)
     world.kill(PI)
