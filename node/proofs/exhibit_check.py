@@ -18,7 +18,7 @@ from node.sessions.export.verification import VerificationResult
 from pipeline.excerpts.container import is_excerpt, read_excerpt
 from pipeline.excerpts.content import open_excerpt
 from pipeline.exhibits.files import Exhibit, stamped_records, timestamp_files
-from pipeline.exhibits.names import PROOF, REQUIRED_FILES, VERSION, VERSION_NAME, VIDEO
+from pipeline.exhibits.names import PROOF, REQUIRED_FILES, VERSION, VERSION_NAME, VIDEO, is_enclosure
 from pipeline.exhibits.texts import ExhibitContent
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Fault, Verdict, verify_bundle
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 _PIECE: Final = 1 << 20
 _DIFFERS: Final = "it is not the one that follows from the proof: it was changed or swapped"
 _FOREIGN: Final = "it does not belong to the exhibit, whose own files were not compared: move it out, and verify again"
+_ENCLOSED: Final = "it does not belong to the exhibit, whose own files match: move it out, and verify again"
 _REPEATED: Final = "the exhibit has two files of this name, so it is unclear which one counts: ask for the original"
 _PACKED: Final = "the exhibit is packed in another archive: unpack that, and verify the exhibit's ZIP file or directory"
 
@@ -49,11 +50,14 @@ class ExhibitVerdict:
     problem: str | None = None
     """Why the exhibit cannot be read."""
     is_excerpt: bool = False
+    not_covered: tuple[str, ...] = ()
+    """The added documents, if they are the only fault."""
 
     def to_json(self) -> dict[str, object]:
         """Return the field `exhibit` of `verify --json`."""
+        covered = {"not_covered": self.not_covered} if self.not_covered else {}
         matches = self.video_sha256 is not None
-        return {"matches": matches, "video_sha256": self.video_sha256, "not_compared": self.not_compared}
+        return {"matches": matches, "video_sha256": self.video_sha256, "not_compared": self.not_compared} | covered
 
 
 def verify_exhibit(
@@ -121,6 +125,8 @@ def _verify(
         return refused(Fault(VIDEO, f"it does not follow from the proof: {error}")), ExhibitVerdict()
     if differing := [name for name, digest in expected.items() if _digest(given.files[name]) != digest]:
         return refused(*(Fault(name, _DIFFERS) for name in differing)), ExhibitVerdict()
+    if added := _added_files(given, records):
+        return refused(*(Fault(repr(name), _ENCLOSED) for name in added)), ExhibitVerdict(not_covered=(*added,))
     return replace(checks, excerpt=coverage_of(excerpt) if excerpt else None), ExhibitVerdict(expected[VIDEO])
 
 
@@ -135,13 +141,22 @@ def _verify_proof(given: GivenExhibit) -> Verdict:
     return verify_bundle(given.proof, in_turn)
 
 
+def _own_files(records: Verdict) -> set[str]:
+    return {*REQUIRED_FILES, *timestamp_files(stamped_records(records))}
+
+
+def _added_files(given: GivenExhibit, records: Verdict) -> list[str]:
+    return sorted([*given.others, *(given.files.keys() - _own_files(records))])
+
+
 def _faults_in_names(given: GivenExhibit, records: Verdict) -> tuple[Fault, ...]:
-    expected = {*REQUIRED_FILES, *timestamp_files(stamped_records(records))}
-    missing = [Fault(name, "it is missing") for name in sorted(expected - given.files.keys())]
+    """Return the faults that make a comparison pointless. Enclosed documents alone do not."""
+    missing = [Fault(name, "it is missing") for name in sorted(_own_files(records) - given.files.keys())]
+    added = _added_files(given, records)
+    if not missing and all(map(is_enclosure, added)):
+        return ()
     repeated = {name for name in given.others if name.rpartition("/")[2] in given.files}
-    others = sorted([*given.others, *(given.files.keys() - expected)])
-    added = [Fault(repr(name), _REPEATED if name in repeated else _FOREIGN) for name in others]
-    return (*missing, *added)
+    return (*missing, *(Fault(repr(name), _REPEATED if name in repeated else _FOREIGN) for name in added))
 
 
 def _bundle_content(proof: memoryview, records: Verdict, secret: bytes) -> ExhibitContent:

@@ -107,7 +107,7 @@ def _open_zip(name: str, stack: contextlib.ExitStack) -> GivenExhibit:
             others.append(path)
     with _zip_errors():
         archive = stack.enter_context(zipfile.ZipFile(name))
-    others += [info.filename for info in archive.infolist() if _has_second_name(info)]
+    others += [f"{info.filename} (with a second name)" for info in archive.infolist() if _has_second_name(info)]
     by_offset = {info.header_offset: info for info in archive.infolist()}
 
     @contextlib.contextmanager

@@ -1,5 +1,6 @@
 """The names of an exhibit's files, by which `verify` recognises one without loading the video code."""
 
+import re
 from collections.abc import Collection
 from typing import Final
 
@@ -12,6 +13,18 @@ PROOF: Final = "proof.tar"
 FACTS: Final = "facts.html"
 SUMS: Final = "SHA256SUMS"
 REQUIRED_FILES: Final = (VERSION_NAME, VIDEO, READABLE_TRAIL, TRAIL, PROOF, FACTS, SUMS)
+_DOCUMENT: Final = re.compile(r".*\.(pdf|docx?|odt|rtf|eml|msg|zip)|[ -~]*\.txt")
+_OWN_WORDS: Final = re.compile(r"video|trail|proof|facts|sha256sums|lucid-exhibit")
+
+
+def is_enclosure(path: str) -> bool:
+    """Return whether an added file is a document, such as a cover letter, that cannot pass for one of the exhibit's.
+
+    Printing the page of facts gives facts.pdf. pipeline/proofs/lucid_check.py has the same rule.
+    """
+    name = path.rpartition("/")[2].lower()
+    is_document = name.isprintable() and _DOCUMENT.fullmatch(name) is not None
+    return name == "facts.pdf" or (is_document and not _OWN_WORDS.search(name))
 
 
 def exhibit_directory(paths: Collection[str]) -> str | None:

@@ -903,11 +903,19 @@ def timestamp_files(bundle: Bundle) -> dict[str, bytes]:
     return files
 
 
+def is_enclosure(path: str) -> bool:
+    """Return whether a file is a document, such as a cover letter, that cannot pass for one of an exhibit's."""
+    name = path.rpartition("/")[2].lower()
+    is_document = name.isprintable() and re.fullmatch(r".*\.(pdf|docx?|odt|rtf|eml|msg|zip)|[ -~]*\.txt", name)
+    is_like_own = re.search("video|trail|proof|facts|sha256sums|lucid-exhibit", name)
+    return name == "facts.pdf" or bool(is_document and not is_like_own)
+
+
 def compare_exhibit(exhibit: dict[str, Opener], bundle: Bundle, streams: list[IO[bytes]]) -> str:
     """Check every file of an exhibit against its proof, except for the two of prose. Return the video's SHA-256."""
     expected = {"lucid-exhibit": b"1\n", **timestamp_files(bundle)}
     names = sorted([*expected, "proof.tar", "video.mp4", "trail.jsonl", "trail.txt", "facts.html"])
-    odd = sorted(exhibit.keys() ^ {*names, "SHA256SUMS"})
+    odd = sorted({name for name in exhibit if not is_enclosure(name)} ^ {*names, "SHA256SUMS"})
     require(not odd, f"files were added to the exhibit or removed from it: {odd}")
     with exhibit["video.mp4"]() as video:
         compare_video(video, streams)
@@ -943,6 +951,7 @@ class Result:
     is_decrypted: bool
     spans: list[list[tuple[int, int]]]
     video_sha256: str = ""
+    enclosures: tuple[str, ...] = ()
 
 
 def unpack_page(page: bytes) -> bytes:
@@ -959,11 +968,15 @@ def unpack_page(page: bytes) -> bytes:
 def exhibit_files(members: list[tuple[str, Opener]]) -> dict[str, Opener]:
     """Return the files of an exhibit by their paths, without a directory that holds them all."""
     members = [(name, opener) for name, opener in members if not re.search(IGNORED, name)]
-    top = os.path.commonprefix([name for name, _ in members]).rfind("/") + 1  # noqa: RUF071
-    files = {name[top:]: opener for name, opener in members}
+    common = os.path.commonprefix([name for name, _ in members if not is_enclosure(name)])  # noqa: RUF071
+    files = {name.removeprefix(common[: common.rfind("/") + 1]): opener for name, opener in members}
     has_signs = "facts.html" in files or {"trail.txt", "trail.jsonl"} <= files.keys()
     if "lucid-exhibit" not in files and not ("proof.tar" in files and has_signs):
         raise NotCheckedError("this is not an exhibit: unpack it if it is packed, and name the exhibit or proof in it")
+    if "lucid-exhibit" in files:
+        with files["lucid-exhibit"]() as member:
+            if (version := member.read(16)) != b"1\n" and re.fullmatch(rb"[1-9][0-9]*\n", version):
+                raise NotCheckedError(f"it is an exhibit of version {int(version)}: use a newer checker")
     require(len(files) == len(members), "a file is in the exhibit twice")
     require("proof.tar" in files, "the exhibit has no proof")
     return files
@@ -986,7 +999,7 @@ def unpack(source: IO[bytes] | Path, stack: ExitStack) -> tuple[IO[bytes], str, 
         if not start.startswith(b"PK\3\4"):
             return source, "", {}
         archive = stack.enter_context(zipfile.ZipFile(source))
-        exhibit = exhibit_files([(name, partial(archive.open, name)) for name in archive.namelist()])
+        exhibit = exhibit_files([(name.replace("\\", "/"), partial(archive.open, name)) for name in archive.namelist()])
     proof = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
     with exhibit["proof.tar"]() as member:
         shutil.copyfileobj(member, proof)
@@ -1030,7 +1043,8 @@ def check_file(file: IO[bytes] | Path, ask_passphrase: Callable[[], str], stream
             else:
                 decrypt_stream(bundle, stream, secret, output)
         video_sha256 = compare_exhibit(exhibit, bundle, streams) if exhibit else ""
-        return Result(bundle, packaging, is_decrypted=True, spans=spans, video_sha256=video_sha256)
+        enclosed = tuple(sorted(filter(is_enclosure, exhibit)))
+        return Result(bundle, packaging, is_decrypted=True, spans=spans, video_sha256=video_sha256, enclosures=enclosed)
 
 
 def contradicted_end(bundle: Bundle) -> int | None:
@@ -1134,6 +1148,10 @@ def main(argv: list[str] | None = None) -> int:
             if options.out is not None:
                 write_streams(result, streams, options.out)
         code, report = 0, [*describe_records(result.bundle), *describe_content(result)]
+        if result.enclosures:
+            code, report[0] = 1, f"PARTLY COVERED: {report[0]}, but NOT COVERED: {[*result.enclosures]}"
+        if result.packaging == "exhibit":
+            report[0] += "; trail.txt and facts.html were NOT checked"
         beside = ("lucid-exhibit", "video.mp4", "facts.html", "trail.jsonl")
         if result.packaging != "exhibit" and any((path.parent / name).exists() for name in beside):
             report[0] = f"PROOF ONLY: {report[0]}, but the video beside it was NOT compared"

@@ -243,7 +243,7 @@ def test_the_video_of_an_unpacked_or_repacked_exhibit_is_compared_or_said_not_to
         if is_altered:
             assert (code, output) == (1, "NOT VALID: video.mp4 is not the video of the proof\n")
         else:
-            assert (code, output.splitlines()[0]) == (0, "INTACT")
+            assert (code, output.splitlines()[0]) == (0, "INTACT; trail.txt and facts.html were NOT checked")
             assert f"SHA-256 of video.mp4: {hashlib.sha256(video).hexdigest()}\n" in output
 
     verdict, advice, *_ = check(directory / "proof.tar")[1].splitlines()

@@ -18,6 +18,15 @@ def print_not_compared(name: str, exhibit: "ExhibitVerdict", console: Console) -
     )
 
 
+def print_not_covered(exhibit: "ExhibitVerdict", console: Console) -> None:
+    """State that only added documents keep an exhibit from being intact."""
+    names = ", ".join(map(repr, exhibit.not_covered))
+    console.say(
+        f"PARTLY COVERED: the exhibit's own files match its proof, but NOT COVERED: {names}.",
+        "  The signer and the times were not checked. For the full verdict, verify the exhibit without those files.",
+    )
+
+
 def print_match(exhibit: "ExhibitVerdict", console: Console) -> None:
     """State that an exhibit's files are those of its proof. Every page of facts quotes the first sentence."""
     console.say(

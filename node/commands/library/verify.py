@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, get_args
 
 from node.commands.library.bundle_files import page_lines, progress_lines
 from node.commands.library.excerpt_text import print_coverage
-from node.commands.library.exhibit_text import print_match, print_not_compared
+from node.commands.library.exhibit_text import print_match, print_not_compared, print_not_covered
 from node.commands.library.finality_text import describe_trust, plain_statement
 from node.commands.library.visit_files import headline, print_visit_verdict
 from node.commands.options import CommandParser, not_logged
@@ -137,6 +137,8 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
 def _print_file_verdict(request: VerifyRequest, result: VerifyResult, packaging: Packaging, console: Console) -> None:
     if result.exhibit is not None and result.exhibit.not_compared:
         print_not_compared(packaging.file, result.exhibit, console)
+    elif result.exhibit is not None and result.exhibit.not_covered:
+        print_not_covered(result.exhibit, console)
     elif packaging.problem == EMPTY_PAGE:
         console.say(f"Nothing to verify in {packaging.file}: {packaging.problem}.")
     elif packaging.problem is not None:

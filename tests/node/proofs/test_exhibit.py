@@ -144,6 +144,27 @@ def test_a_changed_swapped_missing_or_added_file_is_refused():
     assert faulty_files(zipped([*nested, ("video.mp4", b"forged")])) == {"'video.mp4'"}
 
 
+@pytest.mark.parametrize(
+    ("added", "headline"),
+    [
+        ({"Anschreiben für Müller.pdf": b"%PDF"}, "PARTLY COVERED"),
+        ({"case\\facts.pdf": b"%PDF", "case\\exhibit.zip": b""}, "PARTLY COVERED"),
+        ({"case\\letter.pdf": b"%PDF", "case\\video.mp4": b"forged"}, "NOT VALID"),
+        ({"case\\Trail (1).txt": b""}, "NOT VALID"),
+        ({"case\\tr\u0430il.txt": b""}, "NOT VALID"),
+        ({"case\\letter.mov": b""}, "NOT VALID"),
+        ({"case\\lucid-exhibit": b"9\n"}, "NOT CHECKED"),
+    ],
+)
+def test_both_commands_claim_only_what_they_compared(added, headline, capsys):
+    changed = str(zipped({f"case\\{name}": data for name, data in files_of(SESSION).items()} | added))
+    words = [changed, "--passphrase-file", str(SESSION.with_name("passphrase"))]
+    for check, start in ((main, ["--home", "none", "verify"]), (lucid_check.main, [])):
+        assert check([*start, *words]) != 0
+        assert capsys.readouterr().out.startswith(headline)
+    assert verified(changed).exhibit.to_json()["matches"] is False
+
+
 def test_an_unpacked_or_repacked_exhibit_is_checked_too():
     shutil.unpack_archive(SESSION, "case 7")
     Path("case 7/.DS_Store").write_bytes(b"x")
