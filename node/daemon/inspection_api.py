@@ -223,7 +223,7 @@ class InspectionFeature:
 
     async def _blocks(self, request: Request[calls.BlocksArguments]) -> calls.SlotList:
         context = self._context
-        count = request.args.get("slots", calls.SLOTS_LISTED)
+        count = request.args.get("slots", calls.DEFAULT_SLOTS)
         if not 1 <= count <= calls.SLOTS_MAX:
             raise UsageError(f"the number of slots must be from 1 to {calls.SLOTS_MAX}")
         if self._slots is None or context.chain is None:

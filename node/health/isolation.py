@@ -14,6 +14,7 @@ ISOLATED: Final = (
     "this node reaches no other member: check that they are running and that this machine is online; if so, their "
     "addresses may have changed, so get a fresh invitation from one of them and run `lucid-node network join LINK`"
 )
+_CAUSES_FOLLOW: Final = "; dialling failed for "
 _CAUSES_NAMED: Final = 3
 
 
@@ -26,7 +27,12 @@ def with_dial_errors(message: str, status: DaemonStatus, nodes: Collection[str] 
     ]
     if not causes:
         return message
-    return f"{message}; dialling failed for {', '.join(causes[:_CAUSES_NAMED])}: see `lucid-node network peers`"
+    return f"{message}{_CAUSES_FOLLOW}{', '.join(causes[:_CAUSES_NAMED])}: see `lucid-node network peers`"
+
+
+def without_dial_errors(message: str) -> str:
+    """Return a message without these causes, for a view that shows them beside each member."""
+    return message.partition(_CAUSES_FOLLOW)[0]
 
 
 def reaches_no_member(home: Home, status: DaemonStatus) -> bool:

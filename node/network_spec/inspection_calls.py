@@ -6,7 +6,7 @@ from node.control.declaration import DaemonCall, Hex, HttpRoute, NoFields, Time
 
 SLOTS_MAX: Final = 240
 """The recent slots that a node can list."""
-SLOTS_LISTED: Final = 20
+DEFAULT_SLOTS: Final = 20
 
 _READ: Final = HttpRoute("GET", "read:sessions", log_as=None)
 _PROBE: Final = HttpRoute("GET", "operate", log_as=None)
@@ -135,7 +135,7 @@ ROUTING_TABLE: Final = DaemonCall("routing_table", NoFields, RoutingTable, "List
 class BlocksArguments(TypedDict):
     """The arguments of the daemon call `blocks`."""
 
-    slots: NotRequired[Annotated[int, f"How many slots, up to {SLOTS_MAX} (default: {SLOTS_LISTED})."]]
+    slots: NotRequired[Annotated[int, f"How many slots, up to {SLOTS_MAX} (default: {DEFAULT_SLOTS})."]]
 
 
 class BlockSummary(TypedDict):

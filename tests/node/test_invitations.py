@@ -98,7 +98,7 @@ def test_loopback_link_is_not_dialled_unless_the_owner_chose_loopback(tmp_path: 
         with pytest.raises(UsageError, match="does not use Tor"):
             fetch.find_network(link.text(), Home(tmp_path), print)
         Home(tmp_path).write_settings({"transport": "loopback"})
-        with pytest.raises(UnavailableError, match="connection failed"):
+        with pytest.raises(UnavailableError, match="connection refused"):
             fetch.find_network(link.text(), Home(tmp_path), print)
 
 

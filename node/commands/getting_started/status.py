@@ -17,7 +17,7 @@ from node.files.failures import activity_for
 from node.health.calls import ChainStatus
 from node.health.clock_status import describe_clock
 from node.health.finality import adoption_findings, describe_finality, describe_tolerance, is_stalled
-from node.health.isolation import ISOLATED, reaches_no_member
+from node.health.isolation import ISOLATED, reaches_no_member, without_dial_errors
 from node.health.network_summary import NetworkSummary, describe_storage, summarise_network
 from node.health.status import (
     NodeStatus,
@@ -85,7 +85,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _after_verdict(verdict: NodeVerdict, lines: list[str]) -> list[str]:
     """Put the verdict first. Its details include the remedy, so they replace it unless a later line has them."""
-    is_repeated = any(verdict.details in line for line in lines)
+    is_repeated = any(without_dial_errors(verdict.details) in line for line in lines)
     return [*filter(None, (verdict.sentence, verdict.remedy if is_repeated else verdict.details)), "", *lines]
 
 

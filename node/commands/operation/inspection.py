@@ -330,9 +330,9 @@ def _define_blocks(parser: CommandParser) -> None:
     parser.add_argument(
         "--slots",
         type=lambda text: value_parsers.integer(text, 1, calls.SLOTS_MAX, "a number of slots"),
-        default=calls.SLOTS_LISTED,
+        default=calls.DEFAULT_SLOTS,
         metavar="N",
-        help=f"the number of slots, up to {calls.SLOTS_MAX} (default: {calls.SLOTS_LISTED})",
+        help=f"the number of slots, up to {calls.SLOTS_MAX} (default: {calls.DEFAULT_SLOTS})",
     )
     parser.add_argument(
         "--follow", action="store_true", help="print new and changed slots until Ctrl-C; with --json, a line per update"

@@ -28,6 +28,11 @@ GET read:sessions explain node
 GET read:sessions annotations
 GET read:sessions governance
 GET read:sessions members
+GET read:sessions peers
+GET read:sessions routing_table
+GET read:sessions blocks slots
+GET operate ping node
+GET operate lookup node
 GET read:sessions pools
 GET read:sessions desks
 GET read:proofs anchors sessions

@@ -15,7 +15,13 @@ ABBREVIATED = {"s", "ms", "us", "ns", "sec", "b", "kb", "mb", "gb", "tb", "pb", 
 def test_prometheus_parses_the_metrics_with_their_labels() -> None:
     families = {family.name: family for family in text_string_to_metric_families(format_metrics(DAEMON_STATUS))}
     assert families.pop("lucid_build_info").samples[0].labels["version"] == version("lucid-node")
-    assert len(families) == 21
+    traffic = families.pop("lucid_protocol_bytes").samples
+    assert {(one.labels["protocol"], one.labels["direction"], one.value) for one in traffic} == {
+        ("gossip", "received", 30),
+        ("gossip", "sent", 40),
+    }
+    assert families["lucid_block_fullness_ratio"].samples[0].value == 0.25
+    assert len(families) == 26
     for family in families.values():
         assert family.documentation, family.name
         (sample,) = family.samples
@@ -45,7 +51,7 @@ def test_chain_adds_six_metrics() -> None:
     families = {
         one.name: one for one in text_string_to_metric_families(format_metrics({**DAEMON_STATUS, "chain": chain}))
     }
-    assert len(families) == 28
+    assert len(families) == 34
     told = {f"lucid_{name}": value for name, value in chain.items()} | {"lucid_clock_offset_seconds": -0.012}
     assert {name: families[name].samples[0].value for name in told} == told
     without = {one.name for one in text_string_to_metric_families(format_metrics({**DAEMON_STATUS, "chain": None}))}

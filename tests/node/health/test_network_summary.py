@@ -56,7 +56,7 @@ def summarise(tmp_path, monkeypatch):
 def test_complete_club_looks_complete_although_members_have_left(summarise) -> None:
     gone = [member("d" * 64, admitted=False, connected=False), member("e" * 64, role="expelled", connected=False)]
     summary = summarise([member(BOB), member(ANN, role="voter"), *gone])
-    assert [*_member_lines(summary, is_isolated=False)] == [
+    assert [*_member_lines(summary, {}, is_isolated=False)] == [
         "3 including this node, all connected",
         "Ann (bbbbbbbbbbbb)  voter, connected",
         "aaaaaaaaaaaa        connected",
@@ -67,7 +67,7 @@ def test_complete_club_looks_complete_although_members_have_left(summarise) -> N
 def test_absent_member_without_a_vote_is_listed_first_in_a_long_list(summarise) -> None:
     absent = member("f" * 64, admitted=False, no_vote=True, connected=False, last_seen=(EPOCH - 5) * HOUR_MS)
     summary = summarise([*(member(f"{number:064x}") for number in range(MEMBERS_LISTED)), absent])
-    attendance, first, *others, last = _member_lines(summary, is_isolated=False)
+    attendance, first, *others, last = _member_lines(summary, {}, is_isolated=False)
     assert attendance == "10 including this node; 1 is not connected"
     assert first == "ffffffffffff  admitted without a vote, not connected, last seen about 5 hours ago"
     assert (len(others), last.partition(":")[0]) == (MEMBERS_LISTED - 1, "and 1 more")
