@@ -332,9 +332,9 @@ def check_protection(home: Home, backups: KnownBackups) -> tuple[ProtectionStatu
     in_use = active[:1] + [receipt for receipt in active if receipt.destination.is_automatic(configured)]
     # In a network the replicas normally protect the recordings, and a backup needs only the records.
     needs_recordings = totals["overdue"] or not home.network.exists()
-    findings = [
-        finding for receipt in in_use for finding in _weaknesses(receipt, configured, needs_recordings=needs_recordings)
-    ]
+    weaknesses = [[*_weaknesses(receipt, configured, needs_recordings=needs_recordings)] for receipt in in_use]
+    # One sound destination makes up for the others.
+    findings = [finding for of_one in weaknesses for finding in of_one] if all(weaknesses) else []
     findings += restore_findings(home, deleted, kept)
     findings += _failures(home, load_destinations(home.backups, (receipt.key for receipt in backups.receipts)))
     findings += _deleted_copies(possible_copies(home.backups, backups.receipts, deleted), kept)

@@ -35,3 +35,14 @@ def test_each_disk_gets_its_own_finding(machine, disk, monkeypatch):
     for name, trouble in (("Blue", "the disk is full"), ("Red", "the disk is read-only")):
         update_backup_status(state, keys[name], tried=2**50, trouble=trouble)
     assert named("backup.failed") == ["Blue", "Red"]
+
+
+def test_a_second_disk_makes_up_for_a_backup_on_the_same_one(machine, disk, tmp_path, monkeypatch):
+    near = tmp_path / "near"
+    near.mkdir()
+    monkeypatch.setattr(disks, "is_same_disk", lambda path, *_others: path.is_relative_to(near))
+    monkeypatch.setattr(disks, "mounted_disks", list)
+    machine.record()
+    for place, is_warned in ((near, True), (disk, False)):
+        assert machine.run("backup", "add", place, "--name", place.name).code == 0
+        assert ("backup.same_disk" in protection_status(machine.home)["backup_warnings"]) == is_warned
