@@ -78,6 +78,9 @@ class Machine:
                 self._type(chr(keysym & ~UNICODE), modifiers)
         return True
 
+    def act_for(self, guest):
+        self.acting_for = guest
+
     def type_batch(self, keysyms, _coming=()):
         text = "".join(chr(keysym & ~UNICODE) for keysym in keysyms)
         batch = text.partition(UNTYPABLE)[0] or UNTYPABLE

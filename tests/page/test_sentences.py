@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from node.web.pages.i18n import Localizer
-from node.web.playback.sentences import Sentences
+from node.web.playback.sentences import INPUT, Sentences
 from tests.node.web.trail_sentences import ANN, SENTENCES
 from tests.page.build import NODE, ROOT
 
@@ -46,9 +46,12 @@ def test_page_and_player_use_the_same_sentences(language: str) -> None:
         for kind, fields, sentence in SENTENCES
         if kind not in NOT_COMPARED and "stream" not in fields and not sentence.startswith("Event “")
     ]
+    burst = {"k": "input", "t": 0, "until": 0, "keys": 2, "clicks": 0, "scrolls": 0}
+    events += [burst, burst | {"node": ANN}, burst | {"sent_through_lucid": False}]
     events.append({"k": "upload", "t": 0, "size": 1})
     module = (ROOT / "pipeline/proofs/page/sentences.mjs").as_uri()
     command = [NODE, "--input-type=module", "--eval", SCRIPT, module, language, json.dumps(events)]
     of_page = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
+    events = [event | {"k": INPUT} if event["k"] == "input" else event for event in events]
     of_player = map(Sentences(Localizer(language), lambda _node, _at: "Ann", {ANN: 1}).describe, events)
     assert [" ".join(one.split()) for one in of_page] == [" ".join(one.split()) for one in of_player]

@@ -102,3 +102,11 @@ def test_excess_entries_are_dropped_and_counted() -> None:
 )  # fmt: skip
 def test_keysyms_are_classified(keysym: int, name: str) -> None:
     assert key_class(keysym) == name
+
+
+def test_guests_keys_that_xwayland_reports_too_are_counted_once() -> None:
+    log = AuditBuffer(lambda: Millis(1000), 500)
+    for what, origin in (("char", "a1"), ("char", ""), ("enter", "")):
+        log.count("key", what, origin=origin)
+    lines = [*map(json.loads, log.take(everything=True).data.splitlines())]
+    assert [(entry["n"], entry.get("node")) for entry in lines] == [({"char": 1}, "a1"), ({"enter": 1}, None)]

@@ -19,12 +19,15 @@ from Xlib import X
 from Xlib.display import Display
 
 from consensus.ids import Millis
+from node.sharing.input.x11_input import X11InputInjector
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.sources.activity.audit import _AuditSender, audit
 from pipeline.sources.activity.audit_buffer import key_class
+from pipeline.sources.activity.input_origins import GuestSources
 from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from pipeline.stream import Fragment, Gap, Piece
+from tests.injecting import play
 from tests.reservations import free_display
 from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager
@@ -63,12 +66,12 @@ class AuditLines:
                 self.raw += piece.data
 
 
-async def run_audited(display: str, act: Callable[[AuditLines], Awaitable[None]], *, titles: bool = True) -> AuditLines:
+async def run_audited(display: str, act: Callable[[AuditLines], Awaitable[None]], **options) -> AuditLines:
     """Run `act` while auditing a display, and return the trail."""
     send, receive = trio.open_memory_channel[Piece](100)
     heard, stop = AuditLines(receive), trio.Event()
     async with trio.open_nursery() as nursery:
-        await nursery.start(partial(audit, send, display=display, now=now, stop=stop, titles=titles))
+        await nursery.start(partial(audit, send, display=display, now=now, stop=stop, **options))
         await act(heard)
         stop.set()
     send.close()
@@ -84,6 +87,37 @@ def sum_counts(lines: list[dict[str, object]], kind: str, what: str = "n") -> Co
 
 async def xdotool(display: str, *words: str) -> None:
     await trio.run_process(["xdotool", *words], env={**os.environ, "DISPLAY": display}, stderr=subprocess.DEVNULL)
+
+
+async def test_each_press_has_its_origin_while_two_guests_and_others_type() -> None:
+    async with virtual_display(*SCREEN) as display:
+        injector, impostor = X11InputInjector(display), X11InputInjector(display)
+
+        def take_turns() -> None:
+            for _ in range(10):
+                for hands, guest, key in (
+                    (injector, "a1", "ArrowLeft"),
+                    (injector, "b2", "F5"),
+                    (impostor, "a1", "Tab"),
+                ):
+                    hands.act_for(guest)
+                    play(hands, [["k", key, ""]])
+            play(injector, [["m", 5, 5], ["b", 1, True, ""], ["b", 1, False, ""]])
+
+        async def act(heard: AuditLines) -> None:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(xdotool, display, "type", "x" * 40)
+                await trio.to_thread.run_sync(take_turns)
+            await xdotool(display, "click", "4")
+            await heard.until(lambda lines: sum_counts(lines, "button")["4"] == 1)
+
+        heard = await run_audited(display, act, sources=GuestSources(injector.x_client, injector.guests))
+        injector.close()
+        impostor.close()
+    expected = {"a1": {"nav": 10}, "b2": {"fn": 10, "1": 1}, False: {"char": 40, "edit": 10, "4": 1}}
+    for origin, presses in expected.items():
+        lines = [line for line in heard.lines if line.get("node", line.get("sent_through_lucid")) == origin]
+        assert sum_counts(lines, "key") + sum_counts(lines, "button") == presses
 
 
 async def test_keys_are_counted_by_class_and_text_is_not_stored() -> None:

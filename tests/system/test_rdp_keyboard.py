@@ -1,7 +1,9 @@
 """Text typed in xfreerdp reaches a program behind xrdp, regardless of changes made while the keyboard was denied."""
 
+import json
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,9 @@ from node.sharing.host.rdp_host import rdp_server
 from node.sharing.input.x11_input import X11InputInjector
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
+from pipeline.clock import wall_ms
+from pipeline.sources.activity.audit import audit
+from pipeline.sources.activity.input_origins import GuestSources
 from tests.injecting import play
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
 from tests.node.virtual_desktops.walls import walls
@@ -52,6 +57,12 @@ async def test_input_is_correct_with_lock_keys_set_while_keyboard_denied(
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         nursery.start_soon(trio.serve_listeners, partial(forward, server.door), [listener])
         guest, desktop, hands = Keyboard(display), Keyboard(server.display), X11InputInjector(server.display)
+        hands.act_for("browser")
+        send, trail = trio.open_memory_channel(inf)
+        sources = GuestSources(hands.x_client, hands.guests, lambda: "rdp")
+        await nursery.start(
+            partial(audit, send, display=server.display, now=wall_ms, stop=trio.Event(), sources=sources)
+        )
         await guest.set(Setting(layout, caps_lock=True, num_lock=True))
         guest.press(F9)  # applies the layout to the XTEST keyboard
 
@@ -91,6 +102,11 @@ async def test_input_is_correct_with_lock_keys_set_while_keyboard_denied(
             assert not hands.owner_is_active, "an RDP guest is not the owner"
             play(hands, [["t", "Zß€я"], ["k", "F9", ""]])
             assert text_of(await program.take("F9")) == "Zß€я", "a guest with a browser types beside it"
+            pressed_f9 = set()
+            with within(lambda: f"the trail ascribes F9 to {pressed_f9}"):
+                while pressed_f9 != {"rdp", "browser"}:
+                    lines = map(json.loads, getattr(await trail.receive(), "data", b"").splitlines())
+                    pressed_f9 |= {line.get("node") for line in lines if line["k"] == "key" and "fn" in line["n"]}
             copied = list[str]()
             nursery.start_soon(server.clipboard.watch, lambda: True, copied.append)
             (tmp_path / "copied").write_text(text)

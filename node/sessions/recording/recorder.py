@@ -49,6 +49,7 @@ from pipeline.sources import sound
 from pipeline.sources.activity.audit import audit, audit_wayland
 from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, line
 from pipeline.sources.activity.audit_programs import EventSink
+from pipeline.sources.activity.input_origins import GuestSources
 from pipeline.sources.capture import (
     CaptureControl,
     CaptureLostError,
@@ -181,6 +182,7 @@ class Recorder:
         self._interruptions = deque[tuple[GapNote, set[Stream]]](maxlen=len(Stream))
         self._trail_released: trio.Event | None = None
         self._guest_input = AuditBuffer(self.now, WINDOW_MS)
+        self.guest_sources = GuestSources()
 
     @contextmanager
     def subscribe(
@@ -303,9 +305,10 @@ class Recorder:
             with trio.move_on_after(HOLD_S):
                 await self._trail_released.wait()
 
-    def count_input(self, kind: str, what: str, *, held: bool = False) -> None:
+    def count_input(self, kind: str, what: str, *, held: bool = False, origin: str = "") -> None:
         """Count a guest's press of a key class or button, for an audit trail that cannot observe it. Thread-safe."""
-        self._guest_input.count(kind, what, held=held)
+        if self.guest_sources.client is None:
+            self._guest_input.count(kind, what, held=held, origin=origin)
 
     async def _follow_portal(self, portal: "PortalSession") -> None:
         """Report each interruption at once, and end the session when the desktop ends the sharing for good."""
@@ -515,6 +518,7 @@ class Recorder:
 
             nonlocal resumed
             watching = partial(audit, out, display=display, now=self.now, stop=ending, titles=titles, patient=resumed)
+            watching = partial(watching, log=self._guest_input, sources=self.guest_sources)
             async with trio.open_nursery() as nursery:
                 if self.portal is not None or ":" not in display:
                     is_window = self.portal is not None and self.portal.is_window

@@ -280,6 +280,7 @@ class GuestInput:
             def inject() -> int:
                 if guest not in desktop.guests or self._refusal(guest, event.right):
                     return 0
+                self._injector.act_for(guest.node.hex())
                 if len(batch) > 1:
                     return self._injector.type_batch(batch, coming)
                 return self._injector.apply(event, coming)

@@ -88,6 +88,9 @@ async def share(
                     count=recorder.count_input,
                     layout=layout,
                 ) as devices:
+                    sources, rdp = recorder.guest_sources, display.rdp
+                    sources.client, sources.guests = devices.injector.x_client, devices.injector.guests
+                    sources.device_user = lambda: "" if rdp is None else rdp.guest.hex()
                     await SharingHost(context, recorder, opening, folder, devices).run()
 
             # Tor Browser has no WebCodecs, and its WebAssembly decoder takes only the baseline profile.

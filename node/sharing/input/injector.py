@@ -9,6 +9,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import ClassVar, Final
 
 from Xlib import XK
@@ -51,6 +52,11 @@ class InputInjector(ABC):
     def __init__(self, count: InputCounter = ignore_input) -> None:
         self._lock = threading.RLock()
         self._count = count
+        self.guests = list[str]()
+        """The keys of the guests whose input has been applied."""
+        self._guest_number = 0
+        self.x_client: int | None = None
+        """The connection by which an X server's RECORD extension knows this injector."""
         self._pressed = set[int]()
         self._aim: tuple[int, int] | None = None
         """The pixel of the picture at which a guest pointed last."""
@@ -63,6 +69,14 @@ class InputInjector(ABC):
     def owner_is_active(self) -> bool:
         """Whether the owner is using the desktop's own mouse or keyboard. Does not block."""
         return False
+
+    def act_for(self, guest: str) -> None:
+        """Name the guest to whom the audit trail ascribes the following events."""
+        with self._lock:
+            if guest not in self.guests:
+                self.guests.append(guest)
+            self._guest_number = self.guests.index(guest) + 1
+            self._count = partial(self._count, origin=guest)
 
     def observe(self) -> DesktopState:
         """Return the desktop's state once the window system responds.

@@ -58,6 +58,7 @@ class X11InputInjector(InputInjector):
         self._monitor = monitor
         self._layout = layout
         self._display = open_display(display)
+        self.x_client = self._display.display.info.resource_id_base
         self._readers = KeyReaders(self._display)
         self._keyboard = XKeyboard(self._display, self._readers, self._check_stall, is_fixed=bool(layout))
         self._barrier = XBarrier(display)
@@ -75,6 +76,12 @@ class X11InputInjector(InputInjector):
     def owner_is_active(self) -> bool:
         """Whether the owner is using the desktop's own mouse or keyboard. Does not block."""
         return self._owner.is_active
+
+    def act_for(self, guest: str) -> None:
+        """Name the guest, whose number the requests then carry (pipeline/sources/activity/input_origins)."""
+        with self._lock:
+            super().act_for(guest)
+            self._keyboard.guest_number = self._guest_number
 
     def monitors(self) -> list[Monitor]:
         """List the monitors, or none if a single monitor is shared."""
@@ -201,7 +208,7 @@ class X11InputInjector(InputInjector):
         with self._keyboard.holding(""):
             for number in wheel_buttons(down, right):
                 for kind in (X.ButtonPress, X.ButtonRelease):
-                    xtest.fake_input(self._display, kind, number)
+                    xtest.fake_input(self._display, kind, number, x=self._guest_number)
         self._display.sync()
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
@@ -211,7 +218,7 @@ class X11InputInjector(InputInjector):
             self._pressed_window = window
         # Pressing the keys again for the release would be a double tap of Shift or Ctrl, which programs act on.
         with self._keyboard.holding(modifiers, with_keys=down):
-            xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number)
+            xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number, x=self._guest_number)
         self._display.sync()
         # Waiting for the program after the press as well would lengthen the click.
         if down:

@@ -59,6 +59,7 @@ class XKeyboard:
         self._display = connection
         self._xkb = Xkb(connection)
         self._readers = readers
+        self.guest_number = 0
         self.spare = SpareKeys(readers.caught_up)
         self._written = dict[int, tuple[int, int]]()
         """The two levels of each spare key that has been given a meaning."""
@@ -225,7 +226,7 @@ class XKeyboard:
             self.lingering = codes
         else:
             self._keys(X.KeyRelease, reversed(codes))
-        self._keys(X.KeyPress, held)
+        self._keys(X.KeyPress, held, are_owners=True)
         if is_changed:
             self._xkb.lock(before)
         self._restored = held
@@ -249,9 +250,9 @@ class XKeyboard:
             self._display.ungrab_server()
             self._display.flush()
 
-    def _keys(self, kind: int, codes: Iterable[int]) -> None:
+    def _keys(self, kind: int, codes: Iterable[int], *, are_owners: bool = False) -> None:
         for code in codes:
-            xtest.fake_input(self._display, kind, code)
+            xtest.fake_input(self._display, kind, code, x=0 if are_owners else self.guest_number)
 
 
 def _bits(keymap: Keymap, modifiers: str) -> int:

@@ -121,9 +121,13 @@ class Sentences:
         }
         presses = ", ".join(text for field, text in counts.items() if event[field]) or counts["keys"]
         lasted = event["until"] - event["t"]
-        if lasted < 2_000:
-            return presses
-        return self._("{presses} in {length}", presses=presses, length=self._locale.length(lasted))
+        if lasted >= 2_000:
+            presses = self._("{presses} in {length}", presses=presses, length=self._locale.length(lasted))
+        if "node" in event:
+            return self._("{presses}, sent by {guest}", presses=presses, guest=self._who(event))
+        if event.get("sent_through_lucid") is False:
+            return self._("{presses}, not sent through Lucid", presses=presses)
+        return presses
 
     def _input_lost(self, event: Event) -> str:
         return _because(self._("Input from {guest} was discarded", guest=self._who(event)), event)

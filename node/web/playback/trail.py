@@ -40,6 +40,7 @@ _KINDS: Final[dict[Topic, tuple[str, ...]]] = {
     "receipts": ("seen", "received"),
 }
 _TOPIC_OF: Final = {kind: topic for topic, kinds in _KINDS.items() for kind in kinds}
+_ORIGIN: Final = ("node", "sent_through_lucid")
 _UNATTENDED: Final = frozenset({"seen", "received", "file", "rate"})
 """Kinds of events that also occur while nobody does anything."""
 
@@ -121,6 +122,7 @@ class _Burst:
 
     first: int
     last: int
+    origin: Event
     counts: Counter[str] = field(default_factory=Counter)
     receipts: list[tuple[Event, bytes]] = field(default_factory=list)
     """The receipts that arrived meanwhile. They are listed after the burst, since they are usually hidden."""
@@ -171,7 +173,7 @@ class AuditTrail:
         if event["k"] not in _UNATTENDED:
             self.eventful.add(int(self._period.second(event["t"])))
         if counts := _presses(event):
-            self._fold(event["t"], counts)
+            self._fold(event["t"], counts, {name: event[name] for name in _ORIGIN if name in event})
         elif self._burst is not None and event["k"] in _KINDS["receipts"]:
             self._burst.receipts.append((event, line))
         else:
@@ -179,10 +181,11 @@ class AuditTrail:
             self._add_row(event, line)
             self._follow_guest(event)
 
-    def _fold(self, at: int, counts: dict[str, int]) -> None:
-        if self._burst is not None and (at - self._burst.last > QUIET_MS or at - self._burst.first >= FOLD_MS):
+    def _fold(self, at: int, counts: dict[str, int], origin: Event) -> None:
+        burst = self._burst
+        if burst is not None and (at - burst.last > QUIET_MS or at - burst.first >= FOLD_MS or origin != burst.origin):
             self._end_burst()
-        self._burst = self._burst or _Burst(at, at)
+        self._burst = self._burst or _Burst(at, at, origin)
         self._burst.last = max(self._burst.last, at)
         self._burst.counts.update(counts)
         self.presses[int(self._period.second(at))] += (
@@ -201,6 +204,7 @@ class AuditTrail:
             "clicks": 0,
             "scrolls": 0,
             **burst.counts,
+            **burst.origin,
         }
         self._add_row(event, json.dumps(event, separators=(",", ":")).encode())
         for receipt in burst.receipts:

@@ -40,13 +40,15 @@ const ADMITTED = new Map([
 
 // Each function takes the event, what to call its guest, and what to call the guests in its `nodes`.
 const BY_KIND = {
-  input({ t, until, keys, clicks, steps }) {
+  input({ t, until, keys, clicks, steps, node, sent_through_lucid }, who) {
     const parts = [
       keys && say(counted(keys, "key press", "key presses"), counted(keys, "Tastendruck", "Tastendrücke")),
       clicks && say(counted(clicks, "click", "clicks"), counted(clicks, "Klick", "Klicks")),
       steps && say(counted(steps, "scroll step", "scroll steps"), counted(steps, "Scrollschritt", "Scrollschritte")),
     ]
-    return `${parts.filter(Boolean).join(", ")}${until - t < BRIEF_MS ? "" : ` in ${formatLength(until - t)}`}`
+    const presses = `${parts.filter(Boolean).join(", ")}${until - t < BRIEF_MS ? "" : ` in ${formatLength(until - t)}`}`
+    if (node) return say(`${presses}, sent by ${who}`, `${presses}, gesendet von ${who}`)
+    return sent_through_lucid === false ? say(`${presses}, not sent through Lucid`, `${presses}, nicht über Lucid gesendet`) : presses
   },
   focus({ class: name, title }) {
     if (!name && !title) return say("No known window is active", "Kein bekanntes Fenster ist aktiv")

@@ -104,11 +104,13 @@ class Trail {
     return guest
   }
 
-  #addInput({ t, k, n }) {
+  #addInput({ t, k, n, node, sent_through_lucid }) {
     let input = this.#input
-    if (!input || t - input.until > INPUT_PAUSE_MS || t - input.t > INPUT_LENGTH_MS) {
-      input = this.#input = { t, k: "input", until: t, keys: 0, clicks: 0, steps: 0 }
-      this.#list({ event: input })
+    const hasSameOrigin = input && input.node === node && input.sent_through_lucid === sent_through_lucid
+    if (!hasSameOrigin || t - input.until > INPUT_PAUSE_MS || t - input.t > INPUT_LENGTH_MS) {
+      input = this.#input = { t, k: "input", until: t, keys: 0, clicks: 0, steps: 0, node, sent_through_lucid }
+      const guest = typeof node === "string" ? this.#guestOf({ node }) : undefined
+      this.#list({ event: input, guest, name: guest?.names.at(-1) })
     }
     input.until = Math.max(input.until, t)
     for (const [which, count] of Object.entries(n ?? {})) input[k === "key" ? "keys" : WHEEL.includes(which) ? "steps" : "clicks"] += Number(count) || 0

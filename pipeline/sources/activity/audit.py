@@ -8,7 +8,7 @@ not. Key codes and keysyms are discarded inside one function, before anything is
 
 Each line is a UTF-8 object with sorted keys and no spaces. `t` is Unix ms (for a window, its start) and `k` is one of:
 - `key`: `w` is the window in ms, `n` is {class: presses}, `m` is {class: presses with Control, Alt or Super held};
-- `button`: `w`, and `n` as {button: presses} (4 to 7 are wheel steps);
+- `button`: `w`, and `n` as {button: presses} (4 to 7 are wheel steps). Both can state their origin (input_origins.py);
 - `focus`: `class`, `pid` and optionally `title` of the newly active window, or null if there is none. The title is also
   null if the window is covered, or if a single other window is being recorded;
 - `clipboard`: `selection`, and `class` and `pid` of its new owner. The content is never requested;
@@ -37,6 +37,7 @@ from consensus.backoff import doubled
 from consensus.ids import Millis
 from pipeline.proofs.wording import DISPLAY_GONE, HELD_UP, X_SILENT, Wording
 from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, key_class
+from pipeline.sources.activity.input_origins import FAKE_INPUT, GuestSources, PressOrigins
 from pipeline.sources.x11.covered_windows import RedactionRules
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import is_xwayland
@@ -89,6 +90,8 @@ async def audit(
     only: str = "",
     window_ms: int = WINDOW_MS,
     patient: bool = False,
+    log: AuditBuffer | None = None,
+    sources: GuestSources | None = None,
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Watch user activity on a display until `stop` is set, and send it in batches as audit trail lines.
@@ -99,10 +102,11 @@ async def audit(
 
     `now` is also called from threads. `hidden` is the policy's redaction rules, as encoded by `RedactionRules.text`.
     `only` is the identity of the single window being recorded, if any. Raises NoDisplayError if the display is
-    unavailable at the start, unless `patient` is set.
+    unavailable at the start, unless `patient` is set. `log` is a buffer into which the caller also counts.
     """
     scope = _TitleScope(RedactionRules.read(hidden), only) if titles else None
-    hearing = _AuditSender(send, now, AuditBuffer(now, window_ms), task_status.started)
+    hearing = _AuditSender(send, now, log or AuditBuffer(now, window_ms), task_status.started)
+    hearing.sources = sources or GuestSources()
     begun = trio.current_time()
     wait = RETRY_S[0]
     connections: _Connections | None = None
@@ -172,6 +176,7 @@ class _AuditSender:
         self._send = send
         self._now = now
         self.log = log
+        self.sources = GuestSources()
         self._started: Callable[[], None] | None = started
         self._lost: tuple[Millis, Wording, str] | None = None
         self._beat = time.monotonic(), now()
@@ -297,7 +302,7 @@ async def _listen(
     try:
         async with trio.open_nursery() as nursery:
             try:
-                nursery.start_soon(watch, lambda ready: _watch_keys(control, keys, hearing.log, ready), heard[0])
+                nursery.start_soon(watch, lambda ready: _watch_keys(control, keys, hearing, ready), heard[0])
                 nursery.start_soon(watch, lambda ready: _watch_windows(view, hearing, ready, titles=titles), heard[1])
                 nursery.start_soon(_either, stop, over)
                 nursery.start_soon(begin_when_ready)
@@ -347,17 +352,19 @@ def _until_lost(watching: Callable[[], None]) -> str | None:
     return None
 
 
-def _watch_keys(control: Any, keys: Any, log: AuditBuffer, ready: Callable[[], None]) -> None:
+def _watch_keys(control: Any, keys: Any, hearing: _AuditSender, ready: Callable[[], None]) -> None:
     """Count key and button presses until the connection is closed. RECORD reports them for all clients."""
+    log, origins = hearing.log, PressOrigins(hearing.sources)
     if not control.has_extension("RECORD"):
         log.add("gap", source="keys", reason="the X server has no RECORD extension: keys and buttons are not recorded")
         return
     classes = {code: key_class(control.keycode_to_keysym(code, 0)) for code in range(8, 256)}
     nothing = (0, 0)
+    xtest = control.display.get_extension_major("XTEST") if control.has_extension("XTEST") else 0
     wanted = {
         "core_requests": nothing,
         "core_replies": nothing,
-        "ext_requests": (0, 0, 0, 0),
+        "ext_requests": (xtest, xtest, FAKE_INPUT, FAKE_INPUT),
         "ext_replies": (0, 0, 0, 0),
         "delivered_events": nothing,
         "device_events": (X.KeyPress, X.ButtonPress),
@@ -372,15 +379,18 @@ def _watch_keys(control: Any, keys: Any, log: AuditBuffer, ready: Callable[[], N
     def heard(reply: Any) -> None:
         if reply.category == record.StartOfData:
             ready()
+        if reply.category == record.FromClient and not reply.client_swapped:
+            origins.note_requests(reply.id_base, reply.data)
         if reply.category != record.FromServer or reply.client_swapped:
             return
         data = reply.data
         while data:
             event, data = event_field.parse_binary_value(data, keys.display, None, None)
+            origin = origins.origin_of(event.type, event.detail)
             if event.type == X.KeyPress:
-                log.count("key", classes.get(event.detail, "other"), held=bool(event.state & _HELD))
+                log.count("key", classes.get(event.detail, "other"), held=bool(event.state & _HELD), origin=origin)
             elif event.type == X.ButtonPress:
-                log.count("button", str(event.detail))
+                log.count("button", str(event.detail), origin=origin)
 
     keys.record_enable_context(context, heard)
     raise OSError("it no longer tells of keys")

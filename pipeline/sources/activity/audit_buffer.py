@@ -11,6 +11,9 @@ from pipeline.stream import Fragment
 
 WINDOW_MS: Final = 500
 LINES_MAX: Final = 1_000
+UNKNOWN_ORIGIN: Final = ""
+NOT_THROUGH_LUCID: Final = "other"
+"""The origins of a press besides a guest's key in hex."""
 
 
 def line(kind: str, t: Millis, **fields: object) -> bytes:
@@ -47,7 +50,7 @@ class AuditBuffer:
         self._now = now
         self._window = window_ms
         self._lock = threading.Lock()
-        self._counts: dict[tuple[int, str], tuple[Counter[str], Counter[str]]] = {}
+        self._counts: dict[tuple[int, str, str], tuple[Counter[str], Counter[str]]] = {}
         self._lines: list[tuple[int, bytes]] = []
         self._dropped = 0
         self.on_first: Callable[[], None] = lambda: None
@@ -63,12 +66,12 @@ class AuditBuffer:
         if not (self._counts or self._lines):
             self.on_first()
 
-    def count(self, kind: str, what: str, *, held: bool = False) -> None:
+    def count(self, kind: str, what: str, *, held: bool = False, origin: str = UNKNOWN_ORIGIN) -> None:
         """Count one press of a key class or button."""
         with self._lock:
             self._announce()
             t = self._now()
-            slot = (t - t % self._window, kind)
+            slot = (t - t % self._window, kind, origin)
             if slot not in self._counts and len(self._counts) >= LINES_MAX:
                 self._dropped += 1
                 return
@@ -96,13 +99,20 @@ class AuditBuffer:
         with self._lock:
             now = self._now()
             over = sorted(slot for slot in self._counts if everything or slot[0] + self._window <= now)
-            for slot in over:
+            for slot in reversed(over):  # those of unknown origin last
                 presses, with_modifier = self._counts.pop(slot)
-                t, kind = slot
+                t, kind, origin = slot
                 fields: dict[str, object] = {"w": self._window, "n": presses}
                 if kind == "key":
                     fields["m"] = with_modifier
-                self._lines.append((t, line(kind, Millis(t), **fields)))
+                if origin == NOT_THROUGH_LUCID:
+                    fields["sent_through_lucid"] = False
+                elif origin != UNKNOWN_ORIGIN:
+                    fields["node"] = origin
+                    if unknown := self._counts.get((t, kind, UNKNOWN_ORIGIN)):  # Xwayland reports them a second time
+                        self._counts[t, kind, UNKNOWN_ORIGIN] = unknown[0] - presses, unknown[1] - with_modifier
+                if presses:
+                    self._lines.append((t, line(kind, Millis(t), **fields)))
             if self._dropped:
                 self._lines.append((now, line("dropped", now, n=self._dropped)))
             lines = sorted(self._lines)

@@ -26,6 +26,9 @@ class FakeDevices:
             self.done.append([event.kind, *event.values])
         return True
 
+    def act_for(self, guest):
+        self.acting_for = guest
+
     def type_batch(self, keysyms, coming=()):
         for typed, keysym in enumerate(keysyms):
             if not self.apply(InputEvent("k", (keysym, "")), coming):

@@ -5,6 +5,8 @@ FILE = {"node": ANN, "name": "setup.exe", "size": 1_200_000, "digest": "f0" * 32
 LOST = FILE | {"right": "download", "reason": "lost"}
 SENTENCES = [
     ("key", {"n": {"char": 2, "enter": 1}, "m": {}}, "3 key presses"),
+    ("key", {"n": {"char": 2}, "m": {}, "node": ANN}, "2 key presses, sent by Ann"),
+    ("key", {"n": {"char": 2}, "m": {}, "sent_through_lucid": False}, "2 key presses, not sent through Lucid"),
     ("button", {"n": {"1": 1, "5": 4}}, "1 click, 4 scroll steps"),
     ("focus", {"class": "Firefox", "title": "Bank"}, "Firefox became the active window: Bank"),
     ("focus", {"class": None, "pid": None}, "No known window is active"),
