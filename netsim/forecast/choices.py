@@ -10,15 +10,23 @@ from typing import Any, Final
 from consensus.blocks.finality import quorum_size
 from consensus.blocks.voter_changes import RESILIENT_VOTERS
 from consensus.members.roster import BALLOTS_MAX
+from netsim.blocks import gas_of
 from netsim.forecast.club_runs import choose_voters, count_quorum
-from netsim.forecast.estimates import daemon_limits, executed_gb, lost_by_formula
+from netsim.forecast.description import NetworkDescription
+from netsim.forecast.estimates import call_traffic_gb, chain_gb, daemon_limits, lost_by_formula
 from netsim.forecast.groups import MONTH_DAYS, TARGETS, ClubDescription, NodeGroup
-from netsim.network_rules import network_command
+from netsim.forecast.parts import unreal_settings
+from netsim.network_rules import epoch_ms, network_command
 from netsim.replicas.loss import ACCURACY, yearly_rate
-from node.overlay.expected_traffic import CHUNK_BYTES, monthly_bytes
+from node.network_spec.credit_limit import is_unexpected_donation
+from node.overlay.expected_traffic import challenge_bytes, monthly_bytes
+from node.overlay.replicas.custody import HOUR_MS
 
 Runs = Sequence[Mapping[str, Any]]
 YEAR_HOURS: Final = 365 * 24
+STALLED_EPOCHS: Final = 6
+STALL_ALERT_HOURS: Final = 2
+"""When a daemon raises ChainStalled. The simulator cannot import its health checks, so a test compares them."""
 TOLERATED: Final = 0.05
 """The share of the copies that may be missing in a run, where one chunk stands for many and fills a disk in steps."""
 
@@ -29,6 +37,7 @@ def compare(club: ClubDescription, finality: Runs, storage: Runs) -> dict[str, A
     copies = [_judge_copies(club, count, [runs[str(count)] for runs in storage]) for count in club.copies]
     best_voters = min(voters, key=_rank_voters)
     best_copies = min(copies, key=lambda row: _rank_copies(club, row))
+    chosen = _network_with(club, best_copies["copies"])
     broken = [run["broken"] for runs in finality for run in runs.values() if run["broken"]]
     return {
         "network": asdict(club.network),
@@ -43,11 +52,20 @@ def compare(club: ClubDescription, finality: Runs, storage: Runs) -> dict[str, A
         "broken": broken,
         "voters": voters,
         "copies": copies,
-        "chain_gb_a_year": executed_gb(club.network, CHUNK_BYTES // 1_000_000),
+        "assumed": unreal_settings(club.network),
+        "chain_gb_a_year": chain_gb(chosen),
+        "calls_a_session": sum(chosen.session_calls.values()),
+        "gas_a_session": gas_of(chosen.session_calls),
         "best": {"voters": best_voters["voters"], "copies": best_copies["copies"]},
         "suffices": not (best_voters["shortfalls"] or best_copies["shortfalls"]),
         "steps": [*creation_steps(club, choose_voters(club, best_voters["voters"]), best_copies["copies"])],
     }
+
+
+def _network_with(club: ClubDescription, copies: int) -> NetworkDescription:
+    """Return the club's network with these copies, and with as many sessions as its groups record."""
+    hourly_mb = 1_000 * fmean(group.recorded_gb for group in club.members) / (24 * MONTH_DAYS)
+    return replace(club.network, replicas=copies, sessions=100 * hourly_mb / club.network.session_mb)
 
 
 def _judge_voters(club: ClubDescription, count: int, runs: Runs) -> dict[str, Any]:
@@ -55,12 +73,15 @@ def _judge_voters(club: ClubDescription, count: int, runs: Runs) -> dict[str, An
     quorum = count_quorum(club, chosen)
     waits = sorted(wait for run in runs for wait in run["waits_h"]) or [0.0]  # none if an invariant failed at once
     median, usual, longest = (waits[(len(waits) - 1) * percent // 100] for percent in (50, 95, 100))
+    alert_hours = STALLED_EPOCHS * epoch_ms(club.network.rules) / HOUR_MS + STALL_ALERT_HOURS
     shortfalls = []
     if usual > club.finality_hours:
         cause = "too many voters are asleep" if quorum.spare < 0 else "epochs or the voters' outages are too long"
         shortfalls.append(f"finality takes over {club.finality_hours:g} hours, because {cause}")
-    if 1 < count < RESILIENT_VOTERS:
-        shortfalls.append("if either voter is lost with its keys, nothing becomes final again")
+    elif usual > alert_hours and any(all(group.week) for group in club.groups):
+        shortfalls.append("finality waits for so long that the nodes that stay on raise the alert ChainStalled")
+    if count < RESILIENT_VOTERS:
+        shortfalls.append("if one voter is lost with its keys, nothing becomes final again")
     return {
         "voters": count,
         "quorum": quorum_size(count),
@@ -75,7 +96,8 @@ def _judge_voters(club: ClubDescription, count: int, runs: Runs) -> dict[str, An
 def _rank_voters(row: Mapping[str, Any]) -> tuple[float, ...]:
     """Return a key that puts the best first: it survives a lost voter, has most to spare, and is hardest to forge."""
     stalls = row["no_quorum_hours_a_week"] if row["shortfalls"] else 0
-    return len(row["shortfalls"]), stalls, row["voters"] < RESILIENT_VOTERS, -row["spare_voters"], -row["voters"]
+    indispensable = row["voters"] if row["voters"] < RESILIENT_VOTERS else 0
+    return len(row["shortfalls"]), stalls, indispensable, -row["spare_voters"], -row["voters"]
 
 
 def _judge_copies(club: ClubDescription, count: int, runs: Runs) -> dict[str, Any]:
@@ -106,6 +128,13 @@ def _judge_copies(club: ClubDescription, count: int, runs: Runs) -> dict[str, An
             (
                 costs["kb_s"] > group.line_kb_s,
                 f"group {group.name} exceeds its line of {group.line_kb_s:,} kB/s",
+            )
+            for group, costs in zip(club.groups, groups, strict=True)
+        ),
+        *(
+            (
+                is_unexpected_donation(1e9 * costs["disk_gb"] / club.network.chunk_bytes, 10**9 * group.disk_gb),
+                f"group {group.name} gets more small replicas than earn credit, which raises an alert",
             )
             for group, costs in zip(club.groups, groups, strict=True)
         ),
@@ -148,15 +177,17 @@ def _lost(club: ClubDescription, copies: int, repair_h: float) -> float:
 
 def _group_costs(club: ClubDescription, group: NodeGroup, copies: int, placed: float, runs: Runs) -> dict[str, Any]:
     """Return the disk and the monthly traffic of one node of a group."""
-    network = club.network
+    network = _network_with(club, copies)
     nodes = [node for node, member in enumerate(club.members) if member is group]
     held, received, sent = (
         fmean(run[name][node] for run in runs for node in nodes)
         for name in ("held_gb", "received_gb_a_day", "sent_gb_a_day")
     )
     repairs = held * (yearly_rate(network.departure, 12) + yearly_rate(network.disk_failure)) / 12
-    _, checks = monthly_bytes(daemon_limits(replace(network, replicas=copies)), network.nodes, round(1e9 * held))
-    each_way = repairs + group.online_share * checks / 2e9
+    size = network.chunk_bytes
+    _, checks = monthly_bytes(daemon_limits(network), network.nodes, round(1e9 * held), size=size)
+    first_checks = MONTH_DAYS * held / network.kept_days * placed * challenge_bytes(size) / size
+    each_way = repairs + first_checks + call_traffic_gb(network) / 12 + group.online_share * checks / 2e9
     incoming = each_way + MONTH_DAYS * (received + held / network.kept_days)
     outgoing = each_way + MONTH_DAYS * sent + placed * group.recorded_gb
     return {
@@ -198,3 +229,4 @@ def creation_steps(club: ClubDescription, voters: Sequence[int], copies: int) ->
         when = "in the next epoch"
     if voters[1:]:
         yield {"on": f"{first}, {when}", "command": f"lucid-node network admit {identities(voters[1:])}"}
+    yield {"on": "on every node", "command": network.retention_command}

@@ -15,6 +15,7 @@ NEAR: Final = 0.9
 REMARKS: Final = (
     "$LINK is the invitation, and $ID2 the ID that the status command shows on node 2.",
     "For real use, give the network your own name and --mode mainnet.",
+    "Expect two notices: RetentionDue a day before a deletion, and NodeDown when a computer has been off.",
 )
 
 
@@ -115,7 +116,7 @@ def _copies_section(forecast: Row) -> _TableSection:
     if crowded := [str(row["copies"]) for row in forecast["copies"] if row["copies"] >= holders - 1]:
         notes.append(f"copies {', '.join(crowded)}: every member holds a copy, so a repair waits for a new member")
     if _best(forecast, "copies")["unfetchable_hours"]:
-        notes.append("copies are placed at random, and a recording waits while all holders of any one chunk are off")
+        notes.append("a recording waits while all holders of any one chunk are off; a node that stays on helps")
     source = "Simulated. The loss, and the lines' part of the repair time, are calculated."
     return _TableSection("One-hour recordings", source, SummaryTable([head, *rows], frozenset({1})), notes)
 
@@ -147,6 +148,7 @@ def _groups_section(forecast: Row) -> _TableSection:
             f"recordings are kept for {network['kept_days']} days, and {network['departure']:g} % of the members leave "
             f"each month and are replaced {replaced}"
         ),
+        *forecast["assumed"],
     ]
     source = "The disk is simulated. The traffic is calculated from it and from the simulated repairs."
     return _TableSection("Each node's costs", source, SummaryTable([head, *rows], frozenset({0, 1})), notes)

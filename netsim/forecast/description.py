@@ -10,6 +10,7 @@ from consensus.params import MAINNET, LeaderRule
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX
 from netsim import network_rules
+from netsim.blocks import calls_of, chunks_of
 from netsim.catalogue import named
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
 from node.exits import UsageError
@@ -77,7 +78,7 @@ class NetworkDescription:
     slot_s: Annotated[int, "slot length in seconds"] = MAINNET.slot_ms // 1_000
     slot_timeout_ms: Annotated[int, PARAMETERS["rank_ms"]] = MAINNET.rank_ms
     sessions: Annotated[float, FieldRange(1, 10_000, "sessions closed per hour and 100 nodes", has_decimals=True)] = 10
-    session_mb: Annotated[int, FieldRange(1, 100_000, "mean session size in MB")] = 60
+    session_mb: Annotated[int, FieldRange(1, 100_000, "mean size of a one-hour session in MB")] = 60
     kept_days: Annotated[int, FieldRange(1, 3_650, "retention period of a session, in days")] = 90
     leader_rule: Annotated[str, "sortition, rank or bands"] = "sortition"
     network: Annotated[str, "a network file, relative to this file, that supplies the parameters not set here"] = ""
@@ -124,6 +125,26 @@ class NetworkDescription:
     def is_loss_simulated(self) -> bool:
         """Whether the losses in the durability simulation apply to this network."""
         return self.copies == self.simulated_copies and self.nodes >= self.holders_least
+
+    @property
+    def chunk_bytes(self) -> int:
+        """The mean size of a chunk."""
+        return self.session_mb * 1_000_000 // chunks_of(self.session_mb)
+
+    @property
+    def simultaneous(self) -> float:
+        """The sessions that are being recorded, which are also those that close in an hour."""
+        return self.sessions / 100 * self.nodes
+
+    @property
+    def session_calls(self) -> dict[str, float]:
+        """The contract calls of one session."""
+        return calls_of(chunks_of(self.session_mb), self.slot_s, self.copies, self.simultaneous)
+
+    @property
+    def retention_command(self) -> str:
+        """The command with which a member keeps sessions as described. By default they are kept for ever."""
+        return f"lucid-node store retention {self.kept_days} days"
 
     @property
     def stored_gb(self) -> float:

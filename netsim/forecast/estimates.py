@@ -10,10 +10,11 @@ from math import ceil
 from typing import Any, Final, NamedTuple
 
 from consensus.merkle import SEGMENT
+from consensus.params import RULES_3
 from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.terms import StorageTerms
 from netsim import network_rules
-from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
+from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, kept_bytes, share_of_block
 from netsim.consensus.checks import LAG_EPOCHS
 from netsim.forecast.description import NetworkDescription
 from netsim.replicas.census import poisson_bounds
@@ -30,7 +31,7 @@ from netsim.replicas.loss import (
 from netsim.replicas.population import DAY_MS
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
-from node.overlay.expected_traffic import audit_traffic, challenge_bytes
+from node.overlay.expected_traffic import audit_traffic, challenge_bytes, forwarded_copies, idle_bytes
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
 
 YEAR_S: Final = 365 * 86_400
@@ -165,35 +166,35 @@ def _consensus(runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
     ]
 
 
-def _session_calls(network: NetworkDescription, chunk_mb: int) -> tuple[dict[str, int], float]:
-    """Return the contract calls of one session, and the whole network's sessions in a year."""
-    calls = calls_of(-(-network.session_mb // chunk_mb), network.slot_s)
-    return calls, network.sessions / 100 * network.nodes * 24 * 365
+def _calls_a_year(network: NetworkDescription) -> float:
+    return YEAR_S / HOUR_S * network.simultaneous * sum(network.session_calls.values())
 
 
-def executed_gb(network: NetworkDescription, chunk_mb: int) -> float:
-    """Return the GB that a year of executed blocks and session calls takes on every node."""
-    calls, sessions_a_year = _session_calls(network, chunk_mb)
-    return (YEAR_S / network.slot_s * BLOCK_BYTES + sessions_a_year * sum(calls.values()) * CALL_BYTES) / 1e9
+def chain_gb(network: NetworkDescription) -> float:
+    """Return the GB that a year of blocks, session calls and reports takes on every node."""
+    blocks, calls = YEAR_S / network.slot_s, _calls_a_year(network)
+    reports = network.nodes * YEAR_MS / network_rules.epoch_ms(network.rules)
+    if network.version["rules"] < RULES_3:  # past account states are kept
+        return (blocks * BLOCK_BYTES + calls * CALL_BYTES + kept_bytes(0, 0, reports)) / 1e9
+    return kept_bytes(blocks, calls, reports) / 1e9
+
+
+def call_traffic_gb(network: NetworkDescription) -> float:
+    """Return the GB of session calls that a node sends in a year. Each is gossiped alone, and again in its block."""
+    return 2 * forwarded_copies(network.nodes) * _calls_a_year(network) * PAYLOAD_BYTES / 1e9
 
 
 def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
     gb_a_year = YEAR_S / 1e9
-    chunk_mb = runs["durability"][0]["options"]["chunk_mb"]
+    chunk_mb = network.chunk_bytes / 1_000_000
     copies = 1_000 * network.stored_gb / chunk_mb  # per node
     blocks_a_year = YEAR_S / network.slot_s
-    calls, sessions_a_year = _session_calls(network, chunk_mb)
-    calls_a_year = sessions_a_year * sum(calls.values())
-    taken = share_of_block(calls) * sessions_a_year / blocks_a_year
+    calls, calls_a_year = network.session_calls, _calls_a_year(network)
+    taken = share_of_block(calls) * network.simultaneous * network.slot_s / HOUR_S
     room = Estimate(1, *(100 * taken,) * 5)
     narrow = f"blocks have space for only {network.sessions / taken:,.3g} sessions" if taken > 1 else ""
     taken_in = network.sessions / 100 * network.session_mb * network.copies * 24 * 365 / 1_000
-    chain = _scaled(
-        _over(runs["consensus"], "disk_bytes_per_hour", YEAR_S * 1_000 / network_rules.epoch_ms(network.rules) / 1e9),
-        1,
-        executed_gb(network, chunk_mb),
-    )
-    travels = 2 * calls_a_year * PAYLOAD_BYTES / 1e9
+    chain = estimate([chain_gb(network)] * len(runs["consensus"]))
     disk = _scaled(chain, 1, network.stored_gb)
     full = f"above the {network.disk_gb} GB that a node offers"
     repairs = estimate([run["copies_made"] / run["chunk_years"] / run["copies"] for run in runs["durability"]])
@@ -201,7 +202,7 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
     middle = estimate([_lucid_a_year(run, "median node", 1) for run in runs["credits"]])
     rule = f"{network.sessions} sessions of {network.session_mb} MB per hour and 100 nodes"
     retained = f"{rule}, retained for {network.kept_days} days; one year of the chain"
-    audits = _audits(network, chunk_mb, 1_000 * taken_in / chunk_mb + repairs.mean * copies)
+    audits = _audits(network, 1_000 * taken_in / chunk_mb + repairs.mean * copies)
     traffic = [
         Answer(
             "traffic of gossip, look-ups, directory",
@@ -212,8 +213,8 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
         Answer(
             "traffic of consensus",
             "GB in a node-year",
-            _scaled(_over(runs["consensus"], "bytes_per_node_s", gb_a_year), 1, travels),
-            "consensus: each record once, session calls twice",
+            estimate([12 * idle_bytes(daemon_limits(network), network.nodes) / 1e9 + call_traffic_gb(network)]),
+            "the daemon: blocks, reports and session calls, to each peer of a mesh",
         ),
         Answer(
             "traffic of sessions taken in",
@@ -249,10 +250,10 @@ def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str,
             "disk of the chain",
             "GB a node-year",
             chain,
-            f"consensus; {blocks_a_year:,.0f} blocks and {calls_a_year:,.0f} session calls, sized by netsim.blocks",
+            f"the reports, {blocks_a_year:,.0f} blocks and {calls_a_year:,.0f} session calls, sized by netsim.blocks",
         ),
         Answer(
-            "room in blocks that sessions take", "%", room, f"gas of {sum(calls.values())} calls per session", narrow
+            "room in blocks that sessions take", "%", room, "their anchors, to which storage claims give way", narrow
         ),
         Answer("credits", "LUCID a node-year", lucid, "credits: the mean over all nodes"),
         Answer("credits, median node", "LUCID a node-year", middle, "credits: the node with median work"),
@@ -270,11 +271,11 @@ def daemon_limits(network: NetworkDescription) -> ReplicateLimits:
     return replace(limits, initial_terms=StorageTerms(network.simulated_copies))
 
 
-def _audits(network: NetworkDescription, chunk_mb: int, arriving: float) -> list[Answer]:
+def _audits(network: NetworkDescription, arriving: float) -> list[Answer]:
     """Return the traffic of all storage checks for a node that receives `arriving` replicas a year."""
     limits = daemon_limits(network)
     epochs = YEAR_MS / limits.epoch_ms
-    size = chunk_mb * 1_000_000
+    size = network.chunk_bytes
     sent = audit_traffic(limits, network.nodes, ceil(1e9 * network.stored_gb / size), arriving / epochs, size)
     in_flight = min(limits.holder_segments, limits.asked_bytes // SEGMENT + CHALLENGED) * challenge_bytes(size)
     takes_s = DIAL_S + in_flight / 1_000 / network.bandwidth_kb_s

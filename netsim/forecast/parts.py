@@ -30,10 +30,20 @@ class Part(NamedTuple):
     nodes: int
 
 
+def unreal_settings(network: NetworkDescription) -> list[str]:
+    """Return one message for each value of the description that no real network can have."""
+    defaults = NetworkDescription()
+    return [
+        f"no command sets {key} = {getattr(network, key)}: real nodes always use {getattr(defaults, key)} epochs"
+        for key in ("repair_hours", "challenge_hours")
+        if getattr(network, key) != getattr(defaults, key)
+    ]
+
+
 def deviations(network: NetworkDescription) -> list[str]:
     """Return one message for each way in which the simulations deviate from the description."""
     epoch = network_rules.epoch_ms(network.rules)
-    notes = []
+    notes = unreal_settings(network)
     if epoch < EPOCH_LEAST_MS:
         notes.append(
             f"durability uses mainnet's epoch length: with epochs of {epoch / 1000:g} s, "
@@ -60,6 +70,7 @@ def durability_options(network: NetworkDescription) -> dict[str, float]:
         "departures": network.departure,
         "repair_h": max(2, round(network.repair_hours / watched)),
         "challenge_h": max(1, round(network.challenge_hours / watched)),
+        "chunk_mb": ceil(network.chunk_bytes / 1_000_000),
         "kb_s": network.bandwidth_kb_s,
         "copies": network.simulated_copies,
         "replace_d": network.replace_days if network.is_loss_simulated else 0,

@@ -70,6 +70,7 @@ def numbers(
         "ok": not broken and is_decided,
         "doubts": doubts,
         "network_create": network_command(network.rules | network.version | network.storage),
+        "retention_command": network.retention_command,
         "broken": broken,
         "answers": [{**one._asdict(), "value": one.value._asdict()} for one in answers],
         "parts": [
@@ -122,6 +123,7 @@ def format_summary(forecast: Mapping[str, Any]) -> list[str]:
                 if smaller
                 else []
             ),
+            f"each member sets the retention: {forecast['retention_command']}",
             f"{TESTNET}: {forecast['network_create']}",
         ]
     )
@@ -194,7 +196,7 @@ def page(forecast: Mapping[str, Any]) -> str:
             "<h2>Simulations</h2>"
             + render_table(("part", "nodes"), [(part["name"], str(part["nodes"])) for part in forecast["parts"]]),
             render_list("Evidence", _describe_parts(forecast)),
-            render_testnet([forecast["network_create"]]),
+            render_testnet([forecast["network_create"], forecast["retention_command"]]),
             "<h2>Not modelled</h2>"
             + "".join(render_list(kind.capitalize(), KINDS[kind].model.leaves_out) for kind in kinds),
             f"<h2>Reproduce these runs</h2><pre>{text(chr(10).join(commands))}</pre>",

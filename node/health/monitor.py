@@ -41,6 +41,7 @@ from node.health.metrics import protection_figures
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
 from node.home.data_directory import Home
+from node.network_spec.credit_limit import is_unexpected_donation
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
@@ -286,7 +287,7 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
         yield from check_exposure.leaks(peer_pid(sock))
     if (chain := status["chain"]) is not None:
         yield from _chain(home, chain, status["hour"], before, is_isolated=is_isolated)
-        yield from check_uncredited(status["replicas_held"])
+        yield from check_uncredited(status["replicas_held"], status["replica_bytes_most"])
     count = sum(status["failures"].values())
     if count and count != before.get("failures", 0):  # the counts start at 0 with each process
         parts = ", ".join(f"{part} {count}" for part, count in status["failures"].items())
@@ -325,9 +326,9 @@ def check_replicas_owed(status: RunningStatus, now: Millis, *, backs_up_chunks: 
         )
 
 
-def check_uncredited(held: int) -> Iterator[Finding]:
+def check_uncredited(held: int, offered_bytes: int = 0) -> Iterator[Finding]:
     """Warn if this node stores more replicas than the protocol credits, since the excess earns nothing."""
-    if held > ENTRIES_MAX:
+    if is_unexpected_donation(held, offered_bytes):
         yield Finding(
             "replicas.uncredited",
             f"this node holds {held:,} replicas, and the protocol credits at most {ENTRIES_MAX:,}: "

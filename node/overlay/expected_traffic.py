@@ -15,21 +15,19 @@ from consensus.merkle import SEGMENT
 from consensus.params import MAINNET, WITNESSES
 from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX, Segment, segment_count
 from node.overlay.consensus import witness_frames as witness
+from node.overlay.pubsub.topics import GossipLimits
 from node.overlay.replica_protocol import replica_frames
 from node.overlay.replica_protocol.limits import ReplicateLimits
 from node.overlay.replicas import sampling
 
-CHUNK_BYTES: Final = 12_000_000
-"""The size of a typical sealed chunk."""
+CHUNK_BYTES: Final = 2_600_000
+"""The size of a typical sealed chunk: an hour of office work takes 65 MB (docs/performance.md) in 25 chunks."""
 MONTH_MS: Final = 365 * 86_400_000 // 12
 TURNOVER: Final = 0.56
 """The share of its stored data that a node receives each month as new and repaired replicas.
 
-This and OTHER_BYTES are the results for the default network of `lucid-netsim what-if`; see
-docs/reference/simulation-results.md.
+This is the result for the default network of `lucid-netsim what-if`; see docs/reference/simulation-results.md.
 """
-OTHER_BYTES: Final = 700_000_000
-"""A month of consensus, gossip and lookups, in a network that fills a node's gossip meshes."""
 PEER_BYTES: Final = 28_000_000
 """A month of blocks, votes and keep-alives for each peer in a small network (`./lucid bench club`)."""
 RELAYED_BYTES: Final = 2_000_000
@@ -104,21 +102,32 @@ def audit_traffic(
     )
 
 
-def monthly_bytes(limits: ReplicateLimits, nodes: int, stored: int, owned: int = 0) -> tuple[int, int]:
+def forwarded_copies(nodes: int) -> int:
+    """Return how often a node sends each gossiped message."""
+    return max(0, min(nodes - 1, GossipLimits().degree))
+
+
+def idle_bytes(limits: ReplicateLimits, nodes: int) -> float:
+    """Return the bytes of blocks, votes, reports and keep-alives that a node sends in a month."""
+    mainnet_epoch_ms = MAINNET.slot_ms * MAINNET.hour_slots
+    pace = mainnet_epoch_ms / limits.epoch_ms * (limits.hour_slots + EPOCH_WEIGHT) / (MAINNET.hour_slots + EPOCH_WEIGHT)
+    return pace * forwarded_copies(nodes) * (PEER_BYTES + (nodes - 1) * RELAYED_BYTES)
+
+
+def monthly_bytes(
+    limits: ReplicateLimits, nodes: int, stored: int, owned: int = 0, size: int = CHUNK_BYTES
+) -> tuple[int, int]:
     """Return the bytes that a node which stores `stored` bytes sends and receives in a month, both directions together.
 
     The first number is the total, and the second the part that remains if the node accepts no further replicas.
     `owned` is the number of its own chunks, whose holders it checks too.
     """
     epochs = MONTH_MS / limits.epoch_ms
-    replicas = -(-stored // CHUNK_BYTES)
-    peers = max(0, nodes - 1)
-    mainnet_epochs = MONTH_MS / (MAINNET.slot_ms * MAINNET.hour_slots)
-    pace = epochs * (limits.hour_slots + EPOCH_WEIGHT) / (mainnet_epochs * (MAINNET.hour_slots + EPOCH_WEIGHT))
-    other = pace * min(OTHER_BYTES, peers * (PEER_BYTES + peers * RELAYED_BYTES))
-    held, checked = (audit_traffic(limits, nodes, count, 0) for count in (replicas, replicas + owned))
+    replicas = -(-stored // size)
+    other = idle_bytes(limits, nodes)
+    held, checked = (audit_traffic(limits, nodes, count, 0, size) for count in (replicas, replicas + owned))
     # The responses about its own chunks are only received, so they count half.
     other += (checked.challenges + checked.downloads - held.challenges - held.downloads) * epochs / 2
     steady = sum(held) * epochs + other
-    audits = sum(audit_traffic(limits, nodes, replicas, TURNOVER * replicas / epochs)) * epochs
+    audits = sum(audit_traffic(limits, nodes, replicas, TURNOVER * replicas / epochs, size)) * epochs
     return round(2 * (audits + other + TURNOVER * stored)), round(2 * steady)

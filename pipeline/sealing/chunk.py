@@ -41,6 +41,11 @@ class Bounds:
                 f"chunk bounds must satisfy 0 < low < high ≤ {PLAIN_BYTES_MAX}, and the age must be positive"
             )
 
+    @property
+    def mean_target(self) -> int:
+        """The mean of the target sizes."""
+        return self.low + (self.high - self.low) // 4
+
     def target(self, seed: bytes, stream: Stream, index: int) -> int:
         """Derive a chunk's target size from a 32-byte seed. It is uniform in [low, low + (high − low) ÷ 2]."""
         drawn = int.from_bytes(blake3(struct.pack(">BQ", stream, index), key=seed).digest(length=8), "big")

@@ -62,7 +62,7 @@ def _table_of(database: str, key: bytes) -> str:
     return next((kind for kind in kinds if key.startswith(kind.encode())), "header and state")
 
 
-def _pruned_bytes(home: Home, blocks: int) -> int:
+def pruned_bytes(home: Home, blocks: int) -> int:
     """Return the pages that the last `blocks` blocks occupy in a stopped node's chain database after pruning."""
     terms = load(home.network)[1]
     sizes = []
@@ -110,7 +110,7 @@ async def _measure(folder: Path, timing: Timing, warm_up_s: int, seconds: int) -
     if not (blocks := grown.pop("blocks", 0)):
         raise RuntimeError(f"the {folder.name} club produced no block in {seconds} s: raise --minutes")
     print(f"{folder.name}: {blocks / MEMBERS:.0f} blocks in {seconds // timing.slot_s} slots", flush=True)
-    pruned = sum(_pruned_bytes(Home(folder / str(number)), blocks // MEMBERS) for number in range(MEMBERS))
+    pruned = sum(pruned_bytes(Home(folder / str(number)), blocks // MEMBERS) for number in range(MEMBERS))
     grown["chain: pages after pruning"] = pruned
     grown["total kept"] = pruned + grown["store: all pages"]
     return {name: size / blocks for name, size in grown.items()}

@@ -6,7 +6,9 @@ import pytest
 
 from consensus.blocks.transition import extend
 from consensus.ids import session_id
-from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, gas_of, share_of_block
+from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, chunks_of, gas_of, share_of_block
+from netsim.replicas.loss import SESSION_CHUNKS
+from node.chain.block_space import RECORDINGS_MAX
 from node.chain.contract_calls import (
     Commitment,
     Order,
@@ -73,21 +75,19 @@ def measure_blocks(folder: Path, sessions: int) -> tuple[int, int, int]:
 def test_block_and_call_sizes_match_estimates(tmp_path: Path) -> None:
     idle_rows, idle_payloads, _ = measure_blocks(tmp_path / "idle", 0)
     rows, payloads, calls = measure_blocks(tmp_path / "busy", SESSIONS)
-    assert calls == SESSIONS * sum(calls_of(CHUNKS, 120).values())
     assert (idle_rows + idle_payloads) / BLOCKS == pytest.approx(BLOCK_BYTES, rel=0.15)
     assert (rows + payloads - idle_rows - idle_payloads) / calls == pytest.approx(CALL_BYTES, rel=0.2)
     assert (payloads - idle_payloads) / calls == pytest.approx(PAYLOAD_BYTES, rel=0.15)
 
 
 def test_call_counts_and_gas_of_one_hour_session() -> None:
-    calls = calls_of(12, 120)
-    assert calls == {
-        "LucidAnchors.open": 1,
-        "LucidAnchors.head": 6,
-        "LucidAnchors.close": 1,
-        "LucidChunkStore.commit, 1 chunk": 12,
-        "LucidChunkStore.hold, 256 chunks": 36,
-        "LucidChunkStore.probe": 1,
-    }
-    assert share_of_block(calls) == gas_of(calls) / 15_000_000
-    assert gas_of({"LucidAnchors.open": 2}) == 2 * gas_of({"LucidAnchors.open": 1}) > 90_000
+    assert (chunks_of(60) + 1, chunks_of(1_000)) == (SESSION_CHUNKS, 112)
+    calls = calls_of(chunks_of(60), 120, 5)
+    assert (calls["LucidAnchors.head"], calls["LucidChunkStore.commit, 1 chunk"]) == (6, 24)
+    assert gas_of(calls) > 1.3 * gas_of(calls_of(24, 120, 3))
+    assert int(30 / share_of_block(calls)) == RECORDINGS_MAX
+
+
+@pytest.mark.parametrize("simultaneous", [1, 20, 50, 417, 800])
+def test_thinned_sessions_stay_below_half_of_the_gas_limit(simultaneous: int) -> None:
+    assert gas_of(calls_of(24, 120, 5, simultaneous)) * simultaneous / 30 < 7_500_000

@@ -5,7 +5,7 @@ import re
 import shlex
 from dataclasses import replace
 from html import escape
-from math import ceil, comb
+from math import ceil
 from pathlib import Path
 from statistics import fmean
 from typing import NamedTuple
@@ -20,7 +20,9 @@ from netsim.forecast import choices, choices_report
 from netsim.forecast.club_runs import EPOCH_SLOTS, ClubStorage, choose_voters, count_quorum, simulate_finality
 from netsim.forecast.groups import DAY, EXAMPLE, MONTH_DAYS, ClubDescription, outages, read
 from netsim.replicas.population import DAY_MS
+from node.alerts.rules import RULES
 from node.cli import parser
+from node.health.finality import STALLED_EPOCHS
 from node.overlay.replica_protocol.host_messages import Fetch
 from tests.netsim.network_files import network_file
 from tests.system.manual import commands, matches
@@ -171,24 +173,28 @@ def test_calculated_quorum_matches_the_simulated_stall(simulated) -> None:
     for row, asleep_h in zip(forecast["voters"], (0, 0, 0, 9), strict=True):
         assert row["no_quorum_hours_a_week"] == pytest.approx(7 * asleep_h)
         assert asleep_h + 1 < row["finality_hours"]["max"] <= asleep_h + 4
-    assert [bool(row["shortfalls"]) for row in forecast["voters"]] == [False, True, False, True]
+    assert [bool(row["shortfalls"]) for row in forecast["voters"]] == [True, True, False, True]
     assert forecast["best"]["voters"] == 3
+    assert compare(simulated, replace(simulated.club, voters=(1, 2)))["best"]["voters"] == 1
 
 
-def test_recordings_wait_for_the_morning_if_the_holders_sleep_together(simulated) -> None:
+def test_stall_alert_is_the_daemons() -> None:
+    (rule,) = (rule for rule in RULES if rule.alert == "ChainStalled")
+    assert (STALLED_EPOCHS, rule.holds_ms) == (choices.STALLED_EPOCHS, choices.STALL_ALERT_HOURS * 3_600_000)
+
+
+def test_recordings_are_fetched_from_the_pis_at_night(simulated) -> None:
     club, _, run, _ = simulated
-    without_a_pi = comb(9, 3) / comb(11, 3)
-    assert run["chunk_unfetchable"] == pytest.approx(9 / 24 * without_a_pi, rel=0.35)
-    assert run["recording_unfetchable"] == pytest.approx(9 / 24, abs=0.01)
+    assert run["recording_unfetchable"] == 0
     assert sum(run["held_gb"]) == pytest.approx(3 * sum(map(club.kept_gb, club.members)))
     assert (sum(run["received_gb_a_day"]), run["unreplaced"]) == (0, 0), "a night is no reason for a repair"
     assert 18 < run["repair_h"] < 48
 
 
 def test_calculated_traffic_matches_the_simulated_placement(simulated, monkeypatch) -> None:
-    monkeypatch.setattr(
-        choices, "monthly_bytes", lambda *_: (0, 0)
-    )  # the checks, which tests/system/test_traffic covers
+    monkeypatch.setattr(choices, "monthly_bytes", lambda *_, size: (0, 0))  # system tests cover checks and the chain
+    for name in ("challenge_bytes", "call_traffic_gb"):
+        monkeypatch.setattr(choices, name, lambda _: 0)
     club = replace(simulated.club, network=replace(simulated.club.network, departure=0, disk_failure=0))
     calculated = [group["traffic_gb_a_month"] for group in compare(simulated, club)["copies"][0]["groups"]]
     placed = [fmean(simulated.placed_gb[:2]), fmean(simulated.placed_gb[2:])]
@@ -223,8 +229,14 @@ def test_answer_says_why_no_choice_suffices(simulated) -> None:
     for club, changes, reason in (
         (replace(modest, voters=(4,)), {}, "too many voters are asleep"),
         (replace(modest, lost_ppm=1), {}, "the loss may exceed 1 per million"),
-        (replace(modest, unfetchable_hours=100), {}, "cannot be fetched for over 100 hours"),
+        (
+            replace(modest, unfetchable_hours=100),
+            {"recording_unfetchable": 0.1},
+            "cannot be fetched for over 100 hours",
+        ),
         (replace(modest, groups=(pis, replace(laptops, line_kb_s=5))), {}, "laptops exceeds its line of 5"),
+        (replace(modest, voters=(4,), finality_hours=24), {}, "the alert ChainStalled"),
+        (replace(modest, groups=(pis, replace(laptops, disk_gb=20))), {}, "more small replicas than earn credit"),
         (modest, {"copies": [0, 2, 3]}, "the disks are too small"),
         (modest, {"unreplaced": 5}, "not all replaced"),
     ):
@@ -240,6 +252,13 @@ def test_disks_decide_where_copies_go(describe) -> None:
     assert (run["recording_unfetchable"], {*run["copies"]}, sum(run["held_gb"][2:])) == (0, {2}, 0)
     run = ClubStorage(describe("availability = 100\nnodes = 4\ndisk_gb = 30\nvoters = 1"), 3, 1).run()
     assert 25 < min(run["held_gb"]) <= max(run["held_gb"]) <= 30
+
+
+@pytest.mark.long
+def test_full_pis_cost_the_night_but_no_copy(describe) -> None:
+    run = ClubStorage(describe(PUNCTUAL.replace("= 500", "= 20")), 4, 1).run()
+    assert run["recording_unfetchable"] == pytest.approx(9 / 24, abs=0.01)
+    assert (min(run["copies"]), run["unreplaced"]) == (4, 0)
 
 
 @pytest.mark.long
@@ -282,6 +301,7 @@ def test_printed_commands_parse(describe, head) -> None:
         "lucid-node network admit --no-vote $ID4 $ID5 $ID6 $ID7 $ID8 $ID9 $ID10 $ID11",  # 16 endorsements
         "lucid-node network admit --no-vote $ID12",
         "lucid-node network admit $ID2 $ID3",
+        "lucid-node store retention 90 days",
     ]
     for command in (create, *steps):
         parser().parse_args(shlex.split(re.sub(r"\$ID\d+", "ab" * 6, command), comments=True)[1:])

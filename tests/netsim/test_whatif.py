@@ -1,8 +1,10 @@
 """The `what-if` command: validation of the network description, formulas and end-to-end runs."""
 
 import json
+import sys
 import tomllib
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -252,7 +254,9 @@ def test_frequent_outages_are_simulated_only_until_there_are_enough_repairs() ->
     assert chunk_days(availability=66) * 5 * DAY_MS / lifetime_ms(20) >= REPAIRS_NEEDED
 
 
-def test_deeply_nested_description_is_not_toml(tmp_path: Path) -> None:
+def test_deeply_nested_description_is_not_toml(tmp_path: Path, request) -> None:
     (tmp_path / "club.toml").write_text("nodes = " + "[" * 2000 + "]" * 2000)
+    request.addfinalizer(partial(sys.setrecursionlimit, sys.getrecursionlimit()))
+    sys.setrecursionlimit(1000)  # importing the EVM raises it
     with pytest.raises(UnknownScenarioError, match="is not TOML"):
         load_description(tmp_path / "club.toml")

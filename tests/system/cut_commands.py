@@ -30,6 +30,7 @@ SCRIPTS = {
         "a search --on",
         "a search --index",
         "a search --off",
+        "a store retention 90 days",
         "a scrub",
         "a recover",
         "a log export --out log.jsonl --cursor-file cursor",

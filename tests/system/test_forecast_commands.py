@@ -1,58 +1,177 @@
-"""The commands that `what-if` prints for a club create the network that it recommends."""
+"""The commands that `what-if` prints create the club that it recommends, and real daemons cost what it says.
 
+The real club runs sixty times as fast as mainnet, so an epoch of a minute stands for the forecast's hour.
+"""
+
+import random
 import shlex
+import subprocess
 import tempfile
+from collections import Counter
 from contextlib import AsyncExitStack, chdir
+from functools import partial
 from pathlib import Path
 from string import Template
 
+import lmdb
 import pytest
+import trio
 
-from netsim.forecast.choices import creation_steps
-from netsim.forecast.groups import read
+from netsim.blocks import chunks_of
+from netsim.forecast.choices import YEAR_HOURS, compare, creation_steps
+from netsim.forecast.club_runs import simulate_choices
+from netsim.forecast.estimates import daemon_limits
+from netsim.forecast.groups import MONTH_DAYS, read
+from node.chain.execution.evm import Evm
+from node.chain.execution.genesis import ADDRESSES
+from node.health.doctor import status_findings
+from node.home.data_directory import Home
+from node.network_spec.consensus_rules import chain_law_of
+from node.network_spec.membership import load
+from node.overlay.expected_traffic import idle_bytes
+from node.store.chainrows import open_rows
+from node.testbed.cli_runner import command
+from tests.bench.club import pruned_bytes
 from tests.reservations import free_port
 from tests.system.homes import Homes, poll_until, typed, typed_here
 
-pytestmark = [pytest.mark.long, pytest.mark.wall_clock]
-# Slots this short make the printed network a devnet, which may use loopback.
-CLUB = (
-    "slot_s = 5\nhour_slots = 4\ndisk_gb = 1\n"
-    '[groups.pis]\nnodes = 2\n[groups.laptops]\nnodes = 2\nhours = "8am-11pm"\n'
-)
+pytestmark = [pytest.mark.long, pytest.mark.wall_clock, pytest.mark.timeout(2400)]
+
+EPOCH_S, EPOCHS, SESSIONS, SESSION_MB = 60, 3, 3, 60
 
 
-async def test_printed_commands_create_the_club() -> None:
+def describe(folder, nodes, timing=""):
+    recorded_gb = SESSIONS * SESSION_MB / 1_000 / EPOCHS * 24 * MONTH_DAYS / nodes
+    (folder / "club.toml").write_text(
+        f"{timing}voters = [3]\ncopies = [{4 if nodes < 8 else 5}]\nkept_days = 1\ndisk_gb = 5\navailability = 100\n"
+        f"departure = 0\n[groups.members]\nnodes = {nodes}\nrecorded_gb = {recorded_gb}\n"
+    )
+    return read(folder / "club.toml")
+
+
+def forecast_for_an_hour(club):
+    forecast = compare(club, [simulate_choices(club, "voters", 1)], [simulate_choices(club, "copies", 1)])
+    (costs,) = forecast["copies"][0]["groups"]
+    assert forecast["suffices"]
+    return {
+        "calls": forecast["calls_a_session"] * SESSIONS / EPOCHS,
+        "gas": forecast["gas_a_session"] * SESSIONS / EPOCHS,
+        "traffic": 1e9 * costs["traffic_gb_a_month"] / MONTH_DAYS / 24,
+        "idle traffic": 2 * idle_bytes(daemon_limits(club.network), club.network.nodes) / MONTH_DAYS / 24,
+        "replicas": 1e9 * costs["disk_gb"] / 24,
+        "chain": 1e9 * forecast["chain_gb_a_year"] / YEAR_HOURS,
+    }
+
+
+async def follow_steps(homes, club, daemons):
+    numbers, founder, values = range(club.network.nodes), homes.path(0), {}
+    create, invite, join, *admissions, retention = creation_steps(club, [0, 1, 2], club.copies[0])
+
+    def words(step):
+        return shlex.split(Template(step["command"]).substitute(values), comments=True)[1:]
+
+    for number in numbers:
+        typed_here(homes.path(number), "init", "--insecure-plaintext-keys")
+        homes.set(number, f'[network]\ntransport = "loopback"\nlisten = "127.0.0.1:{free_port()}"\n')
+    with chdir(homes.folder):
+        typed_here(founder, *words(create), "--transport", "loopback")
+    for number in numbers:
+        if number:
+            await typed(homes.path(number), *words(join))
+        await daemons.enter_async_context(homes.daemon(number))
+        values[f"ID{number + 1}"] = (await homes.until(number, bool))[-1]["node"]
+        values["LINK"] = values.get("LINK") or (await typed(founder, *words(invite)))["invitation"]
+    await homes.until(0, lambda status: status["holders"] == len(numbers))
+    for step in admissions:
+        await typed(founder, *words(step))
+        await next_epoch(homes)
+    for number in numbers:
+        await typed(homes.path(number), *words(retention))
+        config = Home(homes.path(number)).config()
+        assert (config.retention_s, config.replicas_gb, config.quota_gb) == (86_400, 5, 0)
+    return [values[f"ID{number + 1}"] for number in numbers]
+
+
+async def next_epoch(homes):
+    epoch = (await homes.until(0, bool))[-1]["hour"]
+    await homes.until(0, lambda status: status["hour"] > epoch)
+
+
+async def record_an_hour(home):
+    """Record as many chunks as a desktop gives, spread over an epoch."""
+    chunks = chunks_of(SESSION_MB)
+    size, dice = SESSION_MB * 10**6 // chunks, random.Random(home.name)
+    words = ("record", "--input", "-", "--chunk-bytes", f"{size}:{size + 1}")
+    async with trio.open_nursery() as nursery:
+        recorder = await nursery.start(partial(trio.run_process, command(home, words), stdin=subprocess.PIPE))
+        for _ in range(chunks):
+            await trio.sleep(EPOCH_S / chunks)
+            await recorder.stdin.send_all(dice.randbytes(size))
+        await recorder.stdin.aclose()
+
+
+def stored_block_bytes(home):
+    """Return the blocks' share of the pages that the store uses."""
+    tables = Counter()
+    with lmdb.open(str(home / "store"), readonly=True) as store, store.begin() as rows:
+        for key, value in rows.cursor():
+            tables[key.partition(b"\0")[0][1:]] += len(key) + len(value)
+        used = store.stat()
+    pages = used["branch_pages"] + used["leaf_pages"] + used["overflow_pages"]
+    return pages * used["psize"] * (tables[b"blocks"] + tables[b"heights"] + tables[b"chain"]) / tables.total()
+
+
+async def read_meters(homes, nodes):
+    """Return the means over the members, and the height and stored blocks of the last."""
+    meters = Counter()
+    for number in range(nodes):
+        status = (await homes.until(number, bool))[-1]
+        traffic = status["traffic"]["sent"] + status["traffic"]["received"]
+        meters.update(traffic=traffic / nodes, replicas=status["replica_bytes"] / nodes)
+    meters["blocks"] = stored_block_bytes(homes.path(number))
+    meters["height"] = status["chain"]["height"]
+    return meters
+
+
+def count_session_calls(home, blocks):
+    contracts, counts = {ADDRESSES["LucidAnchors"], ADDRESSES["LucidChunkStore"]}, Counter()
+    with open_rows(home.chain) as rows:
+        evm = Evm(rows, chain_law_of(load(home.network)[1]))
+        height = evm.header(evm.head).block_number
+        for number in range(height - blocks, height + 1):
+            for receipt in evm.receipts(evm.canonical_hash(number)):
+                if any(log.address in contracts for log in receipt.logs):
+                    counts.update(calls=1, gas=receipt.gas_used)
+    return counts
+
+
+@pytest.mark.parametrize("nodes", [6, 12])
+async def test_printed_commands_create_the_club_that_was_forecast(nodes):
     with tempfile.TemporaryDirectory(prefix="fc") as name:
-        homes = Homes(Path(name), patience_s=400)
-        founder = homes.path(0)
-        (homes.folder / "club.toml").write_text(CLUB)
-        create, invite, *joins, no_vote, admit = creation_steps(read(homes.folder / "club.toml"), [0, 1, 2], 3)
-        values = {}
-
-        def words(step: dict[str, str]) -> list[str]:
-            return shlex.split(Template(step["command"]).substitute(values), comments=True)[1:]
-
-        for number in range(4):
-            typed_here(homes.path(number), "init", "--insecure-plaintext-keys")
-            homes.set(number, f'[network]\ntransport = "loopback"\nlisten = "127.0.0.1:{free_port()}"\n')
-        with chdir(homes.folder):
-            typed_here(founder, *words(create), "--transport", "loopback")
+        homes = Homes(Path(name), patience_s=600)
+        expected = forecast_for_an_hour(describe(homes.folder, nodes))
         async with AsyncExitStack() as daemons:
-            await daemons.enter_async_context(homes.daemon(0))
-            values["ID1"] = (await homes.until(0, bool))[-1]["node"]
-            values["LINK"] = (await typed(founder, *words(invite)))["invitation"]
-            for number, join in enumerate((joins[0], joins[1], joins[1]), 1):
-                await typed(homes.path(number), *words(join))
-                await daemons.enter_async_context(homes.daemon(number))
-                values[f"ID{number + 1}"] = (await homes.until(number, lambda status: status["peers"]))[-1]["node"]
-            await typed(founder, *words(no_vote))
-            await typed(founder, *words(admit))
-
-            def is_as_recommended(members) -> bool:
-                rows = {row["node"]: (row["role"], bool(row.get("no_vote"))) for row in members["members"]}
-                return [rows[values[f"ID{number}"]] for number in (1, 2, 3, 4)] == [
-                    *[("voter", False)] * 3,
-                    ("member", True),
-                ]
-
-            await poll_until(founder, is_as_recommended, "members", seconds=400)
+            # Slots this short make the printed network a devnet, which may use loopback.
+            members = await follow_steps(homes, describe(homes.folder, nodes, "slot_s = 2\nera_hours = 3\n"), daemons)
+            await homes.until(nodes - 1, lambda status: status["hour"] >= 6)  # all are registered, and blocks mint
+            idle = await read_meters(homes, nodes)
+            await trio.sleep(EPOCH_S)
+            before = await read_meters(homes, nodes)
+            async with trio.open_nursery() as recorders:
+                for number in range(SESSIONS):
+                    recorders.start_soon(record_an_hour, homes.path(number))
+                    await trio.sleep(EPOCH_S / 2)
+                await trio.sleep(EPOCH_S * (EPOCHS - SESSIONS / 2))
+            grown = await read_meters(homes, nodes) - before
+            listed = (await poll_until(homes.path(0), bool, "members"))[-1]["members"]
+            statuses = [(await homes.until(number, bool))[-1] for number in range(nodes)]
+        home = Home(homes.path(nodes - 1))
+        grown += count_session_calls(home, grown["height"])
+        grown["chain"] = pruned_bytes(home, grown["height"]) + grown["blocks"]
+        grown["idle traffic"] = EPOCHS * (before - idle)["traffic"]
+        measured = {figure: round(grown[figure] / EPOCHS) for figure in expected}
+        print(f"{nodes} nodes, an hour: measured {measured}, forecast {expected}")
+        roles = {row["node"]: (row["role"], bool(row.get("no_vote"))) for row in listed}
+        assert [*map(roles.get, members)] == [("voter", False)] * 3 + [("member", True)] * (nodes - 3)
+        assert [finding for status in statuses for finding in status_findings(status)] == []
+        assert expected == pytest.approx(measured, rel=0.25)

@@ -11,6 +11,7 @@ from node.commands.confirming import add_yes
 from node.commands.desktop.recover import run_guarded
 from node.commands.options import CommandParser, logged, not_logged
 from node.commands.storage.owners import add_owner_commands
+from node.commands.storage.retention import define_retention
 from node.exits import DONE, NO, UsageError, explain_os_errors
 from node.health.store_status import store_status
 from node.home.data_directory import Home
@@ -255,6 +256,7 @@ def define_store(parser: CommandParser) -> None:
     parser.add_command("cluster", "print the mongosh commands that shard the records", _define_cluster)
     parser.add_command("claim-chunks", "take over the recordings at store.chunks_to", define_claim_chunks)
     parser.add_command("claim-replicas", "continue without a lost replica disk", _define_claim_replicas)
+    parser.add_command("retention", "set how long sessions are kept", define_retention)
     add_owner_commands(parser)
 
 

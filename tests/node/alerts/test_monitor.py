@@ -138,3 +138,7 @@ def test_traffic_alert_resolves_at_once_only_if_the_limit_changed(home: Path, mo
     assert is_firing(2, is_limited=True)
     assert not is_firing(50)
     assert [state for _, state in stored_alerts(ours, "TrafficLimited")] == [AlertState.FIRING, AlertState.RESOLVED]
+
+
+def test_announced_donation_raises_no_alert() -> None:
+    assert [*check_uncredited(20_000, 100 * 10**9)] == []

@@ -35,7 +35,7 @@ def test_estimate_encodes_its_sample_frames_once(monkeypatch: pytest.MonkeyPatch
     monkeypatch.delattr(witness_frames, "write_witness")
     monkeypatch.delattr(replica_frames, "encode_segments")
     total, _ = monthly_bytes(ReplicateLimits(), 100, 50 * 10**9)
-    assert smaller < total == pytest.approx(68e9, rel=0.01)  # docs/reference/volunteer.md
+    assert smaller < total == pytest.approx(73e9, rel=0.01)  # docs/reference/volunteer.md
 
 
 def test_estimate_for_an_idle_club_matches_the_measurement() -> None:
@@ -48,3 +48,8 @@ def test_estimate_for_a_devnet_follows_its_timing_and_the_nodes_own_chunks() -> 
     # Measured on a devnet of three: idle, and on a node that stores nothing and has recorded 300 kB.
     assert monthly_bytes(limits, 3, 0)[0] == pytest.approx(4.4e9, rel=0.25)
     assert 62e9 < monthly_bytes(limits, 3, 0, owned=2)[0] < 2.5 * 62e9
+
+
+def test_idle_traffic_grows_with_the_members_reports() -> None:
+    small, large = (monthly_bytes(ReplicateLimits(), nodes, 0)[0] for nodes in (1_000, 10_000))
+    assert large == pytest.approx(10 * small, rel=0.05)
