@@ -88,6 +88,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "Xlib": (
         "pipeline/sources/x11/display.py",
         "pipeline/sources/activity/audit.py",
+        "pipeline/sources/activity/input_origins.py",
         "pipeline/sources/testcard.py",
         "pipeline/sources/x11/viewport.py",
         "pipeline/sources/x11/x11_screen.py",

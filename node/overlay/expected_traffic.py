@@ -103,8 +103,9 @@ def audit_traffic(
 
 
 def forwarded_copies(nodes: int) -> int:
-    """Return how often a node sends each gossiped message."""
-    return max(0, min(nodes - 1, GossipLimits().degree))
+    """Return how often a node sends each gossiped message. A mesh drifts between its bounds, as peers graft too."""
+    gossip = GossipLimits()
+    return max(0, min(nodes - 1, (gossip.degree_low + gossip.degree_high) // 2))
 
 
 def idle_bytes(limits: ReplicateLimits, nodes: int) -> float:

@@ -57,7 +57,7 @@ class ExhibitVerdict:
         """Return the field `exhibit` of `verify --json`."""
         covered = {"not_covered": self.not_covered} if self.not_covered else {}
         matches = self.video_sha256 is not None
-        return {"matches": matches, "video_sha256": self.video_sha256, "not_compared": self.not_compared} | covered
+        return {"matches": matches, "video_sha256": self.video_sha256, "not_compared": self.not_compared, **covered}
 
 
 def verify_exhibit(
@@ -123,8 +123,8 @@ def _verify(
         return refused(Fault(PROOF, str(error))), ExhibitVerdict()
     except MalformedVideoError as error:
         return refused(Fault(VIDEO, f"it does not follow from the proof: {error}")), ExhibitVerdict()
-    if differing := [name for name, digest in expected.items() if _digest(given.files[name]) != digest]:
-        return refused(*(Fault(name, _DIFFERS) for name in differing)), ExhibitVerdict()
+    if differing := _differences(given, expected):
+        return refused(*differing), ExhibitVerdict()
     if added := _added_files(given, records):
         return refused(*(Fault(repr(name), _ENCLOSED) for name in added)), ExhibitVerdict(not_covered=(*added,))
     return replace(checks, excerpt=coverage_of(excerpt) if excerpt else None), ExhibitVerdict(expected[VIDEO])
@@ -139,6 +139,10 @@ def _verify_proof(given: GivenExhibit) -> Verdict:
     if PROOF not in given.files:
         return Verdict((Fault(PROOF, "it is missing"),))
     return verify_bundle(given.proof, in_turn)
+
+
+def _differences(given: GivenExhibit, digests: dict[str, str]) -> list[Fault]:
+    return [Fault(name, _DIFFERS) for name, digest in digests.items() if _digest(given.files[name]) != digest]
 
 
 def _own_files(records: Verdict) -> set[str]:

@@ -37,7 +37,7 @@ from node.net.clock import SteadyClock
 from node.sessions import summaries
 from node.sessions.calls import AnchorTransaction, ChainSession, ChainStorage, SessionAnchors
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.onchain.commitments import ChunkCommitter
+from node.sessions.onchain.chunk_commitments import ChunkCommitter
 from node.sessions.onchain.former_rows import FORMER, evidence_key
 from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.replication import Replication

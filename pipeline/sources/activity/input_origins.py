@@ -6,7 +6,6 @@ number into a coordinate, which the server ignores for keys and buttons. Source:
 
 import struct
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from Xlib import X
@@ -18,16 +17,18 @@ _REQUEST: Final = struct.Struct("=2xHBB18xH")
 """FakeInput's length in words, type, detail and x."""
 
 
-@dataclass(slots=True)
 class GuestSources:
     """The ways in which guests' input reaches an X display. They are set before the first guest connects."""
 
-    client: int | None = None
-    """The injector's connection, by the base of its resource IDs. Without one, no origin is known."""
-    guests: Sequence[str] = ()
-    """The injector's list of keys, which only grows. Numbers count from 1."""
-    device_user: Callable[[], str] = str
-    """Returns the guest whose RDP client drives the display's only devices, or an empty string."""
+    def __init__(
+        self, client: int | None = None, guests: Sequence[str] = (), device_user: Callable[[], str] = str
+    ) -> None:
+        self.client = client
+        """The injector's connection, by the base of its resource IDs. Without one, no origin is known."""
+        self.guests = guests
+        """The injector's list of keys, which only grows. Numbers count from 1."""
+        self.device_user = device_user
+        """Returns the guest whose RDP client drives the display's only devices, or an empty string."""
 
 
 class PressOrigins:

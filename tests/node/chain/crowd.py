@@ -26,7 +26,7 @@ from node.chain.mempool import Mempool
 from node.chain.outbox import Outbox
 from node.ethereum.secp256k1 import address_of
 from node.runtime.log import EventLog
-from node.sessions.onchain.commitments import ChunkCommitter
+from node.sessions.onchain.chunk_commitments import ChunkCommitter
 from node.sessions.onchain.storage_claims import StorageClaimer
 from node.sessions.replicas.placement import NO_SEED, Placement
 from node.testbed.doubles.memory_store import MemoryStore

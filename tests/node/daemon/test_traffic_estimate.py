@@ -35,7 +35,7 @@ def test_estimate_encodes_its_sample_frames_once(monkeypatch: pytest.MonkeyPatch
     monkeypatch.delattr(witness_frames, "write_witness")
     monkeypatch.delattr(replica_frames, "encode_segments")
     total, _ = monthly_bytes(ReplicateLimits(), 100, 50 * 10**9)
-    assert smaller < total == pytest.approx(73e9, rel=0.01)  # docs/reference/volunteer.md
+    assert smaller < total == pytest.approx(74e9, rel=0.01)  # docs/reference/volunteer.md
 
 
 def test_estimate_for_an_idle_club_matches_the_measurement() -> None:

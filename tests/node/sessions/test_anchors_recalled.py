@@ -13,7 +13,7 @@ from node.chain.outbox import TRIES, Outbox
 from node.runtime.log import EventLog
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.anchoring import HEAD_SLOTS, SessionAnchorer
-from node.sessions.onchain.commitments import COMMITMENTS
+from node.sessions.onchain.chunk_commitments import COMMITMENTS
 from node.sessions.onchain.former_rows import FORMER, evidence_key
 from node.sessions.records import StoreLedger
 from node.store import Put
