@@ -68,7 +68,8 @@ def install(report: Callable[[str], None]) -> bool:
     report("Updating the package lists …")
     with suppress(UnavailableError):  # one unreachable source of other software must not prevent the rest
         _run_as_root(*_APT_GET, "update")
-    needs_repository = not is_advised(candidate := _candidate())
+    # An interrupted installation has added the repository, but not the package that renews its key.
+    needs_repository = not is_advised(candidate := _candidate()) or _upgrades_file().exists()
     if needs_repository:
         report(f"Adding {REPOSITORY} …")
         try:
@@ -97,8 +98,8 @@ def _add_repository() -> None:
     architecture = _run("dpkg", "--print-architecture").decode().strip()
     files = {
         keyring: _download_key(),
+        _upgrades_file(): _UNATTENDED_UPGRADES,
         source: f"deb [arch={architecture} signed-by={keyring}] {REPOSITORY} {_codename()} main\n".encode(),
-        _apt_directory("Dir::Etc::parts") / "52lucid-tor": _UNATTENDED_UPGRADES,
     }
     with _written_unless_failed(files):
         _run_as_root(
@@ -112,6 +113,10 @@ def _add_repository() -> None:
                 f"even with {REPOSITORY}, apt offers only tor {version or '(none)'} for {_codename()} on "
                 f"{architecture}: look for a pin with `apt-cache policy tor`, or upgrade the system"
             )
+
+
+def _upgrades_file() -> Path:
+    return _apt_directory("Dir::Etc::parts") / "52lucid-tor"
 
 
 def _download_key() -> bytes:
@@ -145,6 +150,7 @@ def _written_unless_failed(files: Mapping[Path, bytes]) -> Iterator[None]:
         for file, old in before.items():
             if old is None:
                 _run_as_root("rm", "-f", str(file))
+                _run_as_root("sync", str(file.parent))
             else:
                 _write_as_root(file, old)
         raise
@@ -196,10 +202,15 @@ def _install_packages(*packages: str) -> None:
 
 
 def _write_as_root(file: Path, content: bytes) -> None:
+    """Replace a file as `durable.replace` does, through sudo if necessary. apt ignores the hidden name."""
+    hidden = str(file.with_name(f".{file.name}.tmp"))
     with tempfile.NamedTemporaryFile() as copy:
         copy.write(content)
         copy.flush()
-        _run_as_root("install", "-D", "-m", "644", copy.name, str(file))
+        _run_as_root("install", "-D", "-m", "644", copy.name, hidden)
+    _run_as_root("sync", hidden)
+    _run_as_root("mv", "-f", hidden, str(file))
+    _run_as_root("sync", str(file.parent))
 
 
 def _run_as_root(*command: str) -> None:

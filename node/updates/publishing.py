@@ -12,6 +12,7 @@ from securesystemslib.signer import CryptoSigner
 
 from node.appliance.release_info import Release, RolloutStage, platform_of
 from node.exits import UnavailableError, UsageError, explain_os_errors
+from node.text.console import shell_word
 from node.updates import build, debian
 from node.updates.tuf_client import ReleaseSource
 from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
@@ -88,7 +89,7 @@ def publish_release(
     if any(release.version == version for release in before) or folder.was_released(version):
         raise UsageError(
             f"version {version} was already published in {folder.path}, and nodes may be running it: "
-            "raise the version in pyproject.toml"
+            f"raise the version in pyproject.toml{_signing_hint(folder)}"
         )
     signers = unlock_signers()
     cache = build.wheel_cache(checkout)
@@ -137,10 +138,20 @@ def build_unsigned(python: str, machine: str, into: Path, man_pages: Mapping[str
         return [package, into / wheel.name]
 
 
+def _signing_hint(folder: ReleaseRepository) -> str:
+    """Return what a refusal must add if the same command may have been interrupted before it had signed."""
+    if not folder.missing_signatures():
+        return ""
+    command = f"lucid-node release sign {shell_word(folder.path)} --key FILE"
+    return f". Nodes do not see the last change yet, because it lacks signatures: finish with `{command}`"
+
+
 def withdraw_release(folder: ReleaseRepository, version: str) -> None:
     """Remove a release from the list, which must then be signed. Raises UsageError."""
     if all(release.version != version for release in folder.releases()):
-        raise UsageError(f"{folder.path} has no release {version}: `lucid-node release show DIR` lists them")
+        raise UsageError(
+            f"{folder.path} has no release {version}: `lucid-node release show DIR` lists them{_signing_hint(folder)}"
+        )
     folder.list_releases(lambda known: tuple(release for release in known if release.version != version))
 
 

@@ -128,12 +128,14 @@ def run_at_boot(is_needed: bool) -> None:
 
 def uninstall() -> None:
     """Stop and remove the units, if they are installed."""
-    if not (UNITS / f"{NAME}.timer").exists():
+    units = [UNITS / f"{NAME}.{kind}" for kind in ("service", "timer", "path")]
+    if not any(unit.exists() for unit in units):
         return
-    run_at_boot(is_needed=False)
-    service.run("systemctl", "disable", "--now", f"{NAME}.timer", f"{NAME}.path")
-    for kind in ("service", "timer", "path"):
-        durable.remove(UNITS / f"{NAME}.{kind}")
+    if all(unit.exists() for unit in units):  # else an interrupted removal has disabled them already
+        run_at_boot(is_needed=False)
+        service.run("systemctl", "disable", "--now", f"{NAME}.timer", f"{NAME}.path")
+    for unit in units:
+        durable.remove(unit)
     service.run("systemctl", "daemon-reload")
 
 

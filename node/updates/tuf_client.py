@@ -162,7 +162,7 @@ class ReleaseSource:
         listed = self._file(LISTED)
         # python-tuf does not sync its metadata, without which an older list of releases would be accepted.
         files = list(self._wheels.parent.rglob("*.json"))
-        for path in (*files, *{file.parent for file in files}):
+        for path in (*files, listed, *{file.parent for file in (*files, listed)}):
             durable.sync(path)
         return unpack(Releases, listed.read_bytes()).releases
 

@@ -115,7 +115,9 @@ class ReleaseRepository:
 
     def was_released(self, version: str) -> bool:
         """Return whether this version was ever released here."""
-        return any(self._targets.glob(f"*.lucid_node-{version}-*.whl"))
+        # A wheel alone proves nothing: an interrupted publication leaves one that no signed list names.
+        lists = (_read(file).signed.targets for file in self._metadata.glob(f"*.{Targets.type}.json"))
+        return any(name.startswith(f"lucid_node-{version}-") for names in lists for name in names)
 
     def list_releases(
         self, change: Callable[[tuple[Release, ...]], tuple[Release, ...]], files: Iterable[Path] = ()
@@ -178,7 +180,10 @@ class ReleaseRepository:
                 made = self._next(role)
                 missing[role] = max(_count_missing(made, root, role) for root in self._deciding_roots(made, role))
         listed = self._newest(Targets.type)
+        stamp = self._newest(Timestamp.type)
         shown = self._newest(Snapshot.type)
+        if stamp is None or (shown and shown.signed.version != stamp.signed.snapshot_meta.version):
+            shown = None  # nodes find a snapshot only through the timestamp
         if listed and (shown is None or shown.signed.meta["targets.json"].version != listed.signed.version):
             missing[Timestamp.type] = 1
         return missing

@@ -333,12 +333,7 @@ def test_web_links_accounts_and_tokens_are_managed(home: Path, typed: Typed, pas
 
 def test_every_command_gets_power_cuts_or_has_a_reason() -> None:
     commands = [command.prog.partition(" ")[2] for command in parser().walk() if command.get_default("handler")]
-    scripts = (
-        *cut_commands.SCRIPTS.values(),
-        cut_commands.WITH_DAEMONS,
-        cut_commands.AFTER_DAEMONS,
-        cut_commands.PAYOUTS,
-    )
+    scripts = cut_commands.ALL_SCRIPTS
     lines = [line.partition(" ")[2] for script in scripts for line in script if not line.startswith("$")]
     cut = {max((name for name in commands if f"{line} ".startswith(f"{name} ")), key=len) for line in lines}
     excused = [name for rows in cut_commands.NOT_CUT.values() for row in rows for name in row.split(", ")]

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import traceback
-from contextlib import chdir, contextmanager, suppress
+from contextlib import chdir, contextmanager, nullcontext, suppress
 from hashlib import file_digest
 from pathlib import Path
 
@@ -21,15 +21,21 @@ from node.cli import main, parser
 from node.exits import NO
 from pipeline.programs import python_command
 from tests.system.cut_commands import SCRIPTS
+from tests.system.cut_stand_ins import STAND_INS
 from tests.system.power_cuts import SYNCS, LoopDisk, run, short_directory, without_syncs
 
-REBUILT = re.compile(r"(^|/)(lock\.mdb|owner|\.reserve|[^/]*\.lock|lock|log|revision|\.cache/.*)$")
+REBUILT = re.compile(
+    r"(^|/)(lock\.mdb|owner|\.reserve|[^/]*\.lock|lock|log|revision|\.cache/.*|cached-[^/]*|tor/(data/)?state)$"
+)
 """Files that do not matter after a restart."""
 NOTICES = re.compile(r"/(admin-log|alerts)/")
 """These tell of work once it is done, so an interrupted command may have done its work without them."""
+INSTALLED = re.compile(r"user/(etc/.*|opt/lucid/(current|proven|versions/.*\.py))")
+"""A repeated command must leave these exactly as an uninterrupted one does."""
 CHECKS = ("recover", "sessions", "scrub --no-repair", "log")
 """These succeed in every healthy data directory."""
-STILL_LEAVING = (NO, ["leave", "--no-wait"])
+ANSWER_NO = re.compile(r"leave --no-wait|wallet signers|doctor --online")
+"""These exit with 1 although they have done their work."""
 USER_FILES = Path("/usr/local/share")
 """Root installs completions and menu entries here, so the user's disk must hide the real directory."""
 FIRST_SYNCS, THEN_EVERY = 40, 100
@@ -39,10 +45,12 @@ FIRST_SYNCS, THEN_EVERY = 40, 100
 def contents(*roots):
     found = {}
     for number, root in enumerate(roots):
-        for folder, _, names in os.walk(root):
-            for path in (os.path.join(folder, name) for name in names):
+        for folder, folders, names in os.walk(root):
+            for path in (os.path.join(folder, name) for name in (*folders, *names)):
                 name = f"{('data', 'user')[number]}/{os.path.relpath(path, root)}"
-                if os.path.isfile(path) and not REBUILT.search(name):
+                if os.path.islink(path):
+                    found[name] = os.readlink(path)
+                elif os.path.isfile(path) and not REBUILT.search(name):
                     try:
                         with open(path, "rb") as file:
                             found[name] = file_digest(file, "sha256").digest()
@@ -71,7 +79,7 @@ def _each_sync(command, **options):
                 yield
                 with suppress(ProcessLookupError):  # it was continued together with another thread, and has ended
                     os.kill(int(pid), signal.SIGCONT)
-    if process.wait() and (process.returncode, command[-2:]) != STILL_LEAVING:
+    if process.wait() and not (process.returncode == NO and ANSWER_NO.search(shlex.join(command))):
         raise subprocess.CalledProcessError(process.returncode, command)
 
 
@@ -98,14 +106,27 @@ class Machine:
         self._disks, self._unchecked = disks, []
         self.data, self.user = (disk.path for disk in disks)
         self.faults, self.cuts = [], 0
+        self.program = ("node",)
+        self.system_directories = ()
+        self.save_server = lambda: lambda: None
+        """Returns a function that puts a server back in its present state, which a boot from this moment must find."""
+
+    @contextmanager
+    def system_mounted(self):
+        """Hide directories such as /etc behind those of the user's disk."""
+        for name in self.system_directories:
+            run("mount", "--bind", self.user / name, f"/{name}")
+        yield
+        for name in self.system_directories:
+            run("umount", f"/{name}")
 
     def _cut(self):
         self.cuts += 1
-        return [disk.cut()[0] for disk in self._disks]
+        return [*(disk.cut()[0] for disk in self._disks), self.save_server()]
 
     def _lost(self, attempts):
         """Return the files that a cut would change. Further attempts rule out those that a daemon is just writing."""
-        seen, (data, user) = contents(self.data, self.user), self._cut()
+        seen, (data, user, _) = contents(self.data, self.user), self._cut()
         with data.mounted(), user.mounted():
             lost = _differing(seen, contents(data.path, user.path))
         lost -= _differing(seen, contents(self.data, self.user))
@@ -115,7 +136,7 @@ class Machine:
         """Run a command, cut the power, and return the command's result."""
         print("$", *words, file=sys.stderr)
         run("sync", "--file-system", self.data, self.user)
-        command = [*prefix, *python_command("node", "--home", home, "--json", *words)]
+        command = [*prefix, *python_command(*self.program, "--home", home, "--json", *words)]
         with tempfile.TemporaryFile() as output:
             options = {"cwd": self.user, "stdin": subprocess.DEVNULL, "stdout": output}
             if cuts_syncs:
@@ -124,10 +145,17 @@ class Machine:
                 self._unchecked.append((home, words, has_daemons, {"exit": self._cut(), **cuts}))
             else:
                 subprocess.run(command, check=True, **options)
-            if lost := self._lost(4 if has_daemons else 1):
-                self._report(words, "exit", f"lost {' '.join(sorted(lost))}")
+            self.cut_after(words, has_daemons=has_daemons)
             output.seek(0)
             return json.loads(output.readlines()[-1])
+
+    def cut_after(self, words, *, has_daemons):
+        if lost := self._lost(4 if has_daemons else 1):
+            self._report(words, "exit", f"lost {' '.join(sorted(lost))}")
+
+    def cut_while_running(self, home, words):
+        """Cut a command that runs until it is stopped, and that the caller has started."""
+        self._unchecked.append((home, words, True, {"work": self._cut()}))
 
     def _report(self, words, moment, fault):
         self.faults.append(f"{shlex.join(words)}, cut at {moment}: {fault}")
@@ -136,29 +164,35 @@ class Machine:
     def boot_each_cut(self):
         """Repeat each interrupted command that needs no daemon, then check its data directory. No daemon may run."""
         while self._unchecked:
+            restore_server = self.save_server()
             self._boot(*self._unchecked.pop())
+            restore_server()
 
     def _boot(self, home, words, has_daemons, cuts):
         states, refusal = [], None
-        for moment, (data, user) in cuts.items():
-            with data.mounted(self.data), user.mounted(self.user), chdir(self.user):
+        for moment, (data, user, restore_server) in cuts.items():
+            with data.mounted(self.data), user.mounted(self.user), self.system_mounted(), chdir(self.user):
                 files = contents(self.data, self.user)
                 state = {name: digest for name, digest in files.items() if not NOTICES.search(name)}
                 if state in states:
                     continue
                 states.append(state)
+                restore_server()
                 failure = None if has_daemons else _failure(home, words)
                 if failure and (remedy := re.search(r"finish with `lucid-node (.*)`", failure[1])):
-                    failure = _failure(home, shlex.split(remedy[1]))
+                    keys = shlex.join(word for word in words if word.startswith("--key="))
+                    failure = _failure(home, shlex.split(remedy[1].replace("--key FILE", keys)))
                 if moment == "exit":
                     refusal = failure
                 elif failure:
                     # A refusal is right only if the work is done, and the finished command is refused too.
                     missing = states[0].keys() - contents(self.data, self.user).keys()
-                    if "choose another name" in failure[1]:  # no output is overwritten, even the first of two
-                        missing = {name for name in missing if name.startswith("data/")}
                     if missing or not refusal or failure[0] != refusal[0]:
                         self._report(words, moment, f"cannot be repeated: {failure}; lacks {[*missing][:5]}")
+                if (self.user / "etc").exists():
+                    differing = _differing(states[0], contents(self.data, self.user))
+                    if wrong := sorted(filter(INSTALLED.fullmatch, differing)):
+                        self._report(words, moment, f"repeating it does not complete {' '.join(wrong)}")
                 for check in CHECKS if home.exists() else ():
                     if failure := _failure(home, check.split()):
                         self._report(words, moment, f"`{check}` fails: {failure}")
@@ -196,9 +230,10 @@ def cut_script(directory, name, moments):
     """Cut a script's commands at their `syncs` or only at their `exit`. Return the faults and the number of cuts."""
     with machine_in(directory) as machine:
         known = {"data": machine.data, "user": machine.user}
-        for line in SCRIPTS[name]:
-            is_repeated = name != "first steps" and line in SCRIPTS["first steps"]
-            machine.run_script([line], known, cuts_syncs=moments == "syncs" and not is_repeated)
+        with STAND_INS[name](machine, known) if name in STAND_INS else nullcontext():
+            for line in SCRIPTS[name]:
+                is_repeated = name != "first steps" and line in SCRIPTS["first steps"]
+                machine.run_script([line], known, cuts_syncs=moments == "syncs" and not is_repeated)
     return machine.faults, machine.cuts
 
 

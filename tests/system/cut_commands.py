@@ -6,6 +6,7 @@ A script's line is the name of a data directory and a command, or `$` and a shel
 
 INIT = "init --insecure-plaintext-keys --quota-gb 1"
 RECORD = "record --input /etc/passwd"
+SIGNED = "--key=t1 --key=t2 --key=online"
 PEER = "ab" * 32
 
 SCRIPTS = {
@@ -124,6 +125,54 @@ SCRIPTS = {
         "b release key ann.key",
         "a release replace-key releases {a_release[keys][targets][0]} {last[public]} --key keys/root-1.key",
     ),
+    # The rest have stand-ins in cut_stand_ins.py.
+    "database": (
+        f"a {INIT}",
+        f"a {RECORD}",
+        "a store move --to {url}",
+        "a store adopt {url}",
+        "a store move --back",
+        "a store drop {url}",
+    ),
+    "publishing": (
+        f"a release publish releases --platform x86_64 {SIGNED}",
+        "a release viewer releases --root releases/metadata/1.root.json --out viewer.html",
+        f"a release withdraw releases 1.0 {SIGNED}",
+        "a release build --python 3.11 --platform x86_64 --out dist",
+        "a image oci image.tar --package dist/lucid-node_1.0+py3.11_amd64.deb",
+    ),
+    "key devices": (
+        f"a {INIT}",
+        "$ echo 271828 >pin; echo 'wallet.pin_file = \"{user}/pin\"' >{data}/a/config.toml",
+        """$ echo 'wallet.pkcs11 = "/usr/lib/softhsm/libsofthsm2.so"' >>{data}/a/config.toml""",
+        "a wallet keys new --in pkcs11:safe",
+        "a keys change-passphrase --new-passphrase-file phrase",
+        "a keys seal-tpm",
+        "a keys seal-tpm --remove",
+    ),
+    "payrolls": ("a payroll recompute 1 --yes",),
+    "apt": ("a install-tor --yes",),
+    "grants": ("a grants --revoke 1",),
+    "services": (
+        f"a {INIT}",
+        "a service install",
+        (
+            "$ cd etc/systemd/system; for unit in access.service update.service update.timer update.path; do "
+            "cp lucid-node.service lucid-$unit; done; systemctl enable lucid-access.service"
+        ),
+        "a access uninstall",
+        "a service uninstall",
+    ),
+    "updates": (
+        f"a {INIT}",
+        "a update follow /run/1.0 --root /run/1.0/metadata/1.root.json",
+        "$ cp -aT /run/1.1 /run/1.0",
+        "a update check",
+        "a update now",
+        "a update pin 1.0",
+        "a update unpin",
+        "a update run",
+    ),
 }
 WITH_DAEMONS = (
     f"0 {RECORD}",
@@ -181,9 +230,32 @@ PAYOUTS = (
     "0 governance propose cooldownSlots 24 --why fairness",
 )
 """For five nodes and a TRON sandbox, after `payout setup` and a period with income."""
+STAGES = (
+    "0 payout migrate --compliance {account} --out migrated --yes",
+    "0 payout upgrade --reference-fee 4 --period 100 --out upgraded --yes",
+)
+"""For the author of a network with routers of version 1."""
+GO_LIVE = ("0 payout go-live --usdt {usdt} --period 200 --out live --yes",)
+AFTER_DELAYS = (
+    "0 wallet claim --yes",
+    "0 treasury apply --out apply.order",
+    "0 treasury reclaim {router} --out reclaim.order",
+)
+"""After TRON's waiting periods for unstaked TRX and for a change of the routers."""
+VOTE = ("0 governance vote {proposal} for",)
+AFTER_VOTE = ("0 governance execute {proposal}", "0 wallet signers --out signers.json")
+RESTORED_VOTER = ("0 network resume-voting --yes",)
+OVER_TOR = ("1 onion rotate",)
+WITH_GUEST = ("owner access promote Bob",)
+ONLINE_CHECK = ("0 doctor --online --yes --out report.json",)
 
-CUT_BY_SCENARIOS = ("run", "payout setup")
-"""See network_cuts.py."""
+ALL_SCRIPTS = (
+    *SCRIPTS.values(),
+    *(WITH_DAEMONS, AFTER_DAEMONS, PAYOUTS, STAGES, GO_LIVE, AFTER_DELAYS, VOTE, AFTER_VOTE, RESTORED_VOTER),
+    *(OVER_TOR, WITH_GUEST, ONLINE_CHECK),
+)
+CUT_BY_SCENARIOS = ("run", "payout setup", "connect")
+"""See network_cuts.py and tor_cuts.py."""
 NOT_CUT = {
     "it stores nothing but caches and its entry in the administrative log": (
         "sessions, status, shares, shares list, shares link, access, access list, access link, machines, policy check",
@@ -192,27 +264,11 @@ NOT_CUT = {
         "network peers, network ping, network lookup, network blocks",
         "report, metrics, update status, onion, explain, pool show, pool list, wallet, wallet keys, wallet read",
         "payroll check, payout check-kyc, payout requests, treasury routers, treasury read, governance list",
-        "release show",
+        "release show, store cluster",
     ),
     "it records or steers a live session, whose journals are those that the cuts of `record` test": (
         "share, pause, resume, shares invite, shares admit, shares refuse, shares allow, shares deny, shares end",
         "shares say, shares stop, access serve, access restart",
     ),
     "it holds only test data": ("devnet, sandbox, sandbox token, sandbox fund",),
-    # The rest write. Only the check of tests/plain_writes.py covers them.
-    "it needs Tor or a connected guest": ("connect, grants, access promote, onion rotate, doctor",),
-    "it changes the system's own disk, through systemd or apt": (
-        "service install, service uninstall, access uninstall, install-tor",
-        "update follow, update check, update now, update pin, update unpin, update run",
-    ),
-    "it needs MongoDB, a TPM or a token, whose state a cut does not copy": (
-        "store move, store adopt, store drop, store cluster, keys seal-tpm, wallet keys new",
-    ),
-    "it needs a release that is built from downloaded packages": (
-        "image oci, release build, release publish, release viewer, release withdraw",
-    ),
-    "it needs a waiting period, a fault or another stage of the network first": (
-        "network resume-voting, wallet claim, wallet signers, payroll recompute, payout go-live, payout migrate",
-        "payout upgrade, treasury reclaim, treasury apply, governance vote, governance execute",
-    ),
 }

@@ -1,5 +1,6 @@
 """Power cuts in a running network: of a voter, and during the commands that need a daemon."""
 
+import shutil
 import signal
 from functools import partial
 from itertools import combinations
@@ -20,8 +21,8 @@ from node.testbed.devnet import create_nodes, devnet, run_daemon
 from node.text.console import Console
 from node.tron.addresses import format_address
 from tests.system.command_cuts import machine_in
-from tests.system.cut_commands import AFTER_DAEMONS, PAYOUTS, WITH_DAEMONS
-from tests.system.homes import Homes
+from tests.system.cut_commands import AFTER_DAEMONS, PAYOUTS, RESTORED_VOTER, WITH_DAEMONS
+from tests.system.homes import Homes, typed
 from tests.system.power_cuts import LoopDisk, run, short_directory, without_syncs
 from tests.system.waiting import awaited
 
@@ -83,7 +84,7 @@ def cut_voter(directory, cuts, syncs="with syncs"):
     return trio.run(_cut_voter, directory, int(cuts), syncs == "with syncs")
 
 
-async def _run_script(machine, script, known):
+async def run_beside_daemons(machine, script, known):
     await trio.to_thread.run_sync(partial(machine.run_script, script, known, has_daemons=True))
 
 
@@ -94,7 +95,7 @@ async def _use_network(machine, known):
     async with run_daemon(nodes[0][0]), run_daemon(nodes[1][0]), run_daemon(nodes[2][0]):
         await homes.met(range(3))
         await _finality(homes, 0)
-        await _run_script(machine, WITH_DAEMONS, known)
+        await run_beside_daemons(machine, WITH_DAEMONS, known)
 
 
 def cut_network_commands(directory):
@@ -119,12 +120,38 @@ async def _pay(machine):
         usdt, treasury = await day.set_up()
         async with devnet(machine.data, payout_demo.NODES, Carrier.LOOPBACK, payout_demo.TIMING) as net:
             known = {"period": await day.period(net, usdt, treasury), "accounts": [*map(format_address, day.accounts)]}
-            await _run_script(machine, PAYOUTS, known)
+            await run_beside_daemons(machine, PAYOUTS, known)
+
+
+async def _resume_voting(machine):
+    homes, keys, known = Homes(machine.data), str(machine.user / "keys"), {}
+    (home, _), (peer, _) = create_nodes(machine.data, 2, Carrier.LOOPBACK, TIMING)
+    await typed(home.path, "keys", "export", "--out", keys, "--export-passphrase-file", str(machine.user / "phrase"))
+    async with homes.daemon(1):
+        async with homes.daemon(0):
+            await _finality(homes, 1)
+        settings = home.settings.read_text()
+        shutil.rmtree(home.path)
+        await typed(home.path, "keys", "import", keys)
+        home.settings.write_text(settings)
+        await typed(home.path, "network", "join", str(peer.network))
+        async with homes.daemon(0):
+            await homes.until(0, lambda status: status["chain"]["silent_until_hour"] is None)
+            await run_beside_daemons(machine, RESTORED_VOTER, known)
+    assert known["last"]["resumed"]
+
+
+def cut_scenario(directory, scenario):
+    """Return the faults and the number of cuts."""
+    with machine_in(directory) as machine:
+        trio.run(scenario, machine)
+        machine.boot_each_cut()
+    return machine.faults, machine.cuts
 
 
 def cut_payouts(directory):
-    """Return the faults and the number of cuts."""
-    with machine_in(directory) as machine:
-        trio.run(_pay, machine)
-        machine.boot_each_cut()
-    return machine.faults, machine.cuts
+    return cut_scenario(directory, _pay)
+
+
+def cut_restored_voter(directory):
+    return cut_scenario(directory, _resume_voting)

@@ -7,8 +7,10 @@ import pytest
 from tests.system.command_cuts import cut_script, cut_without_a_sync
 from tests.system.crash import PROMISE_MS
 from tests.system.cut_commands import SCRIPTS
-from tests.system.network_cuts import cut_network_commands, cut_payouts, cut_voter
+from tests.system.network_cuts import cut_network_commands, cut_payouts, cut_restored_voter, cut_voter
 from tests.system.power_cuts import cut_recordings, in_namespace
+from tests.system.stage_cuts import cut_decisions, cut_stages
+from tests.system.tor_cuts import cut_over_tor
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(os.geteuid() != 0, reason="a loop device needs root")]
 
@@ -50,7 +52,9 @@ def test_commands_survive_a_cut_at_each_sync(script, tmp_path):
 @pytest.mark.long
 @pytest.mark.wall_clock
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("scenario", [cut_network_commands, cut_payouts])
+@pytest.mark.parametrize(
+    "scenario", [cut_network_commands, cut_payouts, cut_stages, cut_decisions, cut_restored_voter, cut_over_tor]
+)
 def test_commands_of_a_running_network_survive_cuts(scenario, tmp_path):
     faults, cuts = in_namespace(scenario, tmp_path)
     print(f"{cuts} cuts")
