@@ -31,3 +31,11 @@ def output(name: str | Path, size: int = 0, mode: int = 0o600) -> Iterator[Binar
         if read is not None and Path(read).parent != Path(name).parent:
             raise UnavailableError(f"{read} cannot be read: {reason(error)}") from error
         raise UnavailableError(f"{name} cannot be written: {reason(error)}") from error
+
+
+def has_content(name: str | Path, content: bytes) -> bool:
+    """Return whether a file exists and has exactly this content."""
+    try:
+        return os.path.getsize(name) == len(content) and Path(name).read_bytes() == content
+    except OSError:  # `output` reports it
+        return False

@@ -39,6 +39,8 @@ def edit_settings(file: Path, text: str, chosen: Mapping[str, int | str]) -> str
 
     try:
         edited = set_values(chosen, text)
+        if "\r\n" in text:
+            edited = edited.replace("\r\n", "\n").replace("\n", "\r\n")
         wanted = value_parsers.settings(text)
         for key, value in chosen.items():
             wanted.setdefault(SETTINGS[key].section, {})[SETTINGS[key].name] = value

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from consensus.ids import Digest, SessionId
 from node.exits import UsageError
-from node.files.output_files import output
+from node.files.output_files import has_content, output
 from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, PreparedBundle, prepare_bundle
 from node.proofs.excerpt_selection import ExcerptSelection
@@ -131,13 +131,17 @@ def export(
     remarks = _remarks(caller, opening, encrypted=request.is_playable) if request.remarks else None
     bundle, page = _file_names(request, total)
     with contextlib.ExitStack() as stack:
-        if page is not None and page != bundle:
-            stack.enter_context(output(page, mode=0o644)).write(page_beside(Path(bundle).name, remarks))
         out = stack.enter_context(output(bundle))
+        if page is not None and page != bundle:
+            # The page gets its name first, and may exist already, so that an interrupted export can be repeated.
+            content = page_beside(Path(bundle).name, remarks)
+            if not has_content(page, content):
+                stack.enter_context(output(page, mode=0o644)).write(content)
         for part in [page_with(parts, remarks)] if page == bundle else parts:
             out.write(part)
             progress("exported", min(out.tell(), total), total)
         size = out.tell()
+        out.flush()  # a full disk must show before the page is there
     return ExportResult(
         session=prepared.session,
         root=prepared.root,

@@ -109,6 +109,18 @@ def test_verify_and_extract_read_the_bundle_in_a_proof_page(recorded, typed, hom
         assert (code, verdict["valid"]) == (1, False)
 
 
+def test_export_that_stopped_after_its_page_can_be_repeated(recorded, typed, tmp_path):
+    bundle, page = tmp_path / "proof.tar", tmp_path / "proof.tar.html"
+    words = ("export", recorded, "--page", "--out", bundle)
+    assert typed(*words)[0] == 0
+    bundle.unlink()
+    assert typed(*words)[0] == typed("verify", bundle)[0] == 0
+    bundle.unlink()
+    page.write_text("someone else's")
+    assert typed(*words)[0] == 2
+    assert (bundle.exists(), page.read_text()) == (False, "someone else's")
+
+
 def test_page_without_a_bundle_is_not_reported_as_damaged(recorded, typed, home, tmp_path, capsys):
     assert typed("export", recorded, "--page", "--out", tmp_path / "proof.tar")[0] == 0
     page = tmp_path / "proof.tar.html"

@@ -7,7 +7,7 @@ import pytest
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.home.settings import SETTINGS, Config
-from node.home.settings_text import set_values, template
+from node.home.settings_text import edit_settings, set_values, template
 
 WANTED = Config(fps=30, encoder="libx264", audit=False, quota_gb=50, transport="tor", rpc="127.0.0.1:8545")
 PLAIN = """\
@@ -125,3 +125,8 @@ def test_error_of_a_number_names_its_real_range(key: str, tmp_path: Path) -> Non
             read(tmp_path, f"[{spec.section}]\n{spec.name} = {wrong}\n")
     unit = " GB" if "_gb" in key else ""
     assert getattr(read(tmp_path, f"[{spec.section}]\n{spec.name} = '{high}{unit}'\n"), key) == high
+
+
+def test_edit_keeps_windows_line_ends(tmp_path):
+    edited = edit_settings(tmp_path / "config.toml", "[record]\r\nfps = 5\r\n", {"timestamps": "off"})
+    assert edited == '[record]\r\nfps = 5\r\ntimestamps = "off"\r\n'

@@ -153,7 +153,7 @@ class _Addition:
         rows = MissingRows(source.rows, library.sessions, self._home.network)
         remedy = f"`lucid-node backup restore DIR --trial --snapshot {snapshot_id(snapshot.name)}` restores it apart"
         if not ((rows.deleted - deleted) & source.unconfirmed).isdisjoint(library.sessions):
-            result.faults.append(f"{snapshot.title} is from a trial restore that deleted sessions you have: {remedy}")
+            result.faults.append(f"{snapshot.title} is from a restored copy that deleted sessions you have: {remedy}")
             return
         deleted |= rows.deleted
         differing = {

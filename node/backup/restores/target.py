@@ -112,10 +112,10 @@ def prepare_target(home: Home, copy: str) -> None:
     """Mark a directory as a partial restore of a snapshot. Its vault stays in place. Raises as `check_target` does."""
     check_target(home)
     is_prepared = not _is_partial(home) and any((home.path / name).exists() for name in _PREPARED)
-    if _is_partial(home) and (begun := home.restoring.read_text(encoding="utf-8", errors="replace")) != copy:
+    if _is_partial(home) and home.restoring.read_text(encoding="utf-8", errors="replace") != copy:
         raise UsageError(
-            f"{home.path} holds a partial restore of another snapshot, {begun}: remove the directory, "
-            "or choose another one"
+            f"{home.path} holds a partial restore of another snapshot, which the backup may have replaced since: "
+            "if the first command does not finish it, restore into a new directory, and then remove this one"
         )
     durable.make_directory(home.path)
     durable.replace(home.restoring, copy.encode())

@@ -19,6 +19,7 @@ COMPARED_MAX: Final = 100
 """A restore compares this many of the newest snapshots session by session, and an older one only if it has more
 sessions than its successor. An append-only destination can hold thousands.
 """
+_FROM_UNCONFIRMED: Final = "which a trial or an unconfirmed restore wrote"
 
 
 def snapshot_id(name: str) -> str:
@@ -122,7 +123,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
     if len(catalog.names()) > 1:
         first = next((snapshot for snapshot in snapshots if not _is_trial(store, snapshot)), snapshots[0])
         if first != snapshots[0]:
-            choice = RestoreChoice(first, warnings=[f"skipping {snapshots[0].title}, which a trial restore wrote"])
+            choice = RestoreChoice(first, warnings=[f"skipping {snapshots[0].title}, {_FROM_UNCONFIRMED}"])
         coverage, others = _uncovered(catalog, first)
         if others and not _displaces_original(store, others[0][0], first):
             with suppress(ObjectChangedError):
@@ -131,7 +132,10 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
                 if not beyond:
                     warning = f"restoring {fuller.title}, because some of its sessions are missing from the newer ones"
                     if _is_trial(store, fuller):
-                        warning = f"restoring {fuller.title}, which a trial restore wrote, because it has more sessions"
+                        warning = (
+                            f"restoring {fuller.title}, {_FROM_UNCONFIRMED}, because it has sessions that the others "
+                            f"lack; any that were deleted there may still be in --snapshot {snapshot_id(first.name)}"
+                        )
                     choice = RestoreChoice(fuller, warnings=[warning])
                     coverage = its_coverage
                     others = []

@@ -135,7 +135,7 @@ def _open_all(store: ObjectStore, option: str | None, wanted: str) -> Iterator[O
 def _not_found(store: ObjectStore) -> UsageError:
     """Return the error for a location without a vault. It may be the disk on which the web UI has made a folder."""
     advice = (
-        "check the path and that its disk is mounted; "
+        "check the path, that its disk is mounted, and that the first backup there has finished; "
         "to open the backup of a node that had no passphrase, give its exported keys with --keys"
     )
     if isinstance(store, DirectoryObjectStore):

@@ -232,7 +232,7 @@ def _add_trial_options(parser: CommandParser) -> None:
         "--replace-original",
         action="store_true",
         help="the original is lost or no longer in use, so DIR may erase data in its backups (default: ask in a "
-        "terminal; without an answer, DIR erases nothing until you run `backup` or `backup forget` there by hand)",
+        "terminal; without an answer, backups keep the original's sessions until `backup replace-original`)",
     )
     answer.add_argument(
         "--trial", action="store_true", help="the original stays in use, so DIR only reads the original's backups"

@@ -59,7 +59,9 @@ def list_snapshots(
         is_former = snapshot.series != opened.series
         origin = read_origin(store, snapshot.series, snapshot.copy)
         writer = (
-            f", from {'a trial restore on ' if origin.is_trial else ''}{origin.computer}" if origin.computer else ""
+            f", from {'an unconfirmed restore on ' if origin.is_trial else ''}{origin.computer}"
+            if origin.computer
+            else ""
         )
         console.say(
             f"{format_time(copy.at)}  {snapshot_id(name)}  {count_sessions(copy.sessions, deleted)}, "
