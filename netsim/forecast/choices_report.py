@@ -12,9 +12,14 @@ from netsim.results.run import capitalise
 Row = Mapping[str, Any]
 NEAR: Final = 0.9
 """The share of a limit above which the chance of a few seeds can decide whether it is met."""
+PREPARATION: Final = (
+    "Each node needs `lucid-node init` first, and `lucid-node run` once it has created or joined the network.",
+    "For real use, give the network your own name and --mode mainnet. Neither can be changed later.",
+)
 REMARKS: Final = (
     "$LINK is the invitation, and $ID2 the ID that the status command shows on node 2.",
-    "For real use, give the network your own name and --mode mainnet.",
+    "An epoch is an hour on mainnet, and limits the admissions. New voters must stay online for a few epochs.",
+    "The last command deletes each recording at that age. To keep them longer, set kept_days and forecast again.",
     "Expect two notices: RetentionDue a day before a deletion, and NodeDown when a computer has been off.",
 )
 
@@ -117,6 +122,8 @@ def _copies_section(forecast: Row) -> _TableSection:
         notes.append(f"copies {', '.join(crowded)}: every member holds a copy, so a repair waits for a new member")
     if _best(forecast, "copies")["unfetchable_hours"]:
         notes.append("a recording waits while all holders of any one chunk are off; a node that stays on helps")
+    else:
+        notes.append("not seen: rare outages need more --seeds; a node counts as always on after a day to a week")
     source = "Simulated. The loss, and the lines' part of the repair time, are calculated."
     return _TableSection("One-hour recordings", source, SummaryTable([head, *rows], frozenset({1})), notes)
 
@@ -164,7 +171,7 @@ def format_summary(forecast: Row) -> list[str]:
     for section in _sections(forecast):
         lines += ["", f"{section.title}. {section.source}"]
         lines += [f"  {line}" for line in (*format_table(section.table), *section.notes)]
-    lines += ["", "To create this network:"]
+    lines += ["", "To create this network:", *(f"  {remark}" for remark in PREPARATION)]
     for step in forecast["steps"]:
         lines += [f"  {step['on']}:", f"    {step['command']}"]
     return [*lines, *(f"  {remark}" for remark in REMARKS)]
@@ -241,6 +248,6 @@ def page(forecast: Row) -> str:
         parts += [f"<h2>{text(section.title)}</h2><p>{text(section.source)}</p>"]
         parts += [render_table(head, rows, max(section.table.words) + 1)]
         parts += [render_list("Notes", section.notes)] if section.notes else []
-    parts.append("<h2>Create this network</h2>")
+    parts += ["<h2>Create this network</h2>", f"<p>{text(' '.join(PREPARATION))}</p>"]
     parts += [f"<p>{text(capitalise(step['on']))}:</p><pre>{text(step['command'])}</pre>" for step in forecast["steps"]]
     return document(title, [*parts, f"<p>{text(' '.join(REMARKS))}</p>"])

@@ -57,7 +57,8 @@ def id_of_name(names: PeerNames, text: str) -> str:
         nodes = [node for node, name in named.items() if name.casefold() == text.casefold()]
         if not nodes:
             spellings = {name.casefold(): name for name in named.values()}
-            if closest := get_close_matches(text.casefold(), spellings, n=1):
+            containing = [name for name in spellings if text.casefold() in name]
+            if closest := get_close_matches(text.casefold(), spellings, n=1) or containing:
                 raise UsageError(f"no member is named {text!r}: did you mean {spellings[closest[0]]!r}?") from error
             raise UsageError(
                 f"no member is named {text!r}, and it is not a node ID: "

@@ -97,7 +97,9 @@ class Devnet:
             status = None
             if node.number not in self.paused:
                 if node.running.process.poll() is not None:
-                    raise UnavailableError(f"node {node.number} has exited: see {node.home.log}")
+                    raise UnavailableError(
+                        f"node {node.number} has exited, so the devnet stops the others too: see {node.home.log}"
+                    )
                 with suppress(NoDaemonError, CommandError), trio.move_on_after(STATUS_S):
                     status = await trio.to_thread.run_sync(ask, node.home.path, STATUS, abandon_on_cancel=True)
             if status is None:

@@ -63,7 +63,7 @@ async def test_absent_member_is_explained(tmp_path: Path) -> None:
             await poll_until(home, lambda listed: any(row["missed"] == [bob] for row in listed["slots"]), "blocks")
             assert f"Bob ({bob[:8]}) missed" in await printed(home, "network", "blocks", "--slots", "240")
             assert "connection refused" in (await typed(home, "network", "ping", "Bob", expected=NO))["reason"]
-            for words in (("network", "peers"), ("status",), ("doctor",)):
+            for words in (("network", "peers"), ("network", "blocks", "--slots", "240"), ("status",), ("doctor",)):
                 assert "connection refused" in await printed(home, *words)
             first, update = await followed(home)
             assert update["slots"]

@@ -100,7 +100,7 @@ def _peer_overview(known: calls.PeerList, title: _Title) -> Iterator[str]:
     if connected:
         yield ""
         yield from _table(
-            [("PEER", "RELEASE", "ROUND TRIP", "AGE", "MESHES", "SCORE", "TRAFFIC", "ADDRESS", ""), *connected]
+            [("PEER", "RELEASE", "BEST PING", "AGE", "MESHES", "SCORE", "TRAFFIC", "ADDRESS", ""), *connected]
         )
     for row in known["peers"]:
         if row["state"] not in {"connected", "untried"}:
@@ -131,7 +131,7 @@ def _peer_details(row: calls.PeerRow, now: int) -> Iterator[tuple[str, str]]:
         yield from _absence(row, now)
         return
     yield "since", f"{format_time(link['since'])}, dialled by {'this node' if link['dialled'] else 'the peer'}"
-    yield "round trip", _milliseconds(link["round_trip_ms"])
+    yield "shortest round trip", _milliseconds(link["round_trip_ms"])
     yield "meshes", ", ".join(link["meshes"]) or "none"
     yield "score", f"{link['score']:g}"
     for name, one in link["traffic"].items():
@@ -160,7 +160,7 @@ def ping(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     node = _node_id(home, args.member)
     title = _titles(home)(node)
-    console.say(f"Pinging {title} …")
+    console.say(f"Pinging {title}. If it is silent, this can take minutes …")
     times, reason = list[float](), None
     while len(times) < args.count and reason is None:
         answer = ask(home.path, calls.PING, calls.PeerArguments(node=node))
@@ -229,10 +229,16 @@ def blocks(args: argparse.Namespace, home: Home, console: Console) -> int:
         with suppress(KeyboardInterrupt):
             _follow(home, console, listed, title)
     elif misses := Counter(leader for row in listed["slots"] for leader in row["missed"] or ()):
-        console.say(
-            "", *(f"{title(node)} missed {format_count(count, 'slot')}." for node, count in misses.most_common())
-        )
+        console.say("", *_miss_lines(misses, ask(home.path, calls.PEERS)["peers"], title))
     return DONE
+
+
+def _miss_lines(misses: Counter[str], members: Sequence[calls.PeerRow], title: _Title) -> Iterator[str]:
+    """Yield each leader's misses. Those who are still absent come first, with the cause."""
+    causes = {row["node"]: row["last_error"] for row in members if row["state"] in {"unreachable", "disconnected"}}
+    for node, count in sorted(misses.most_common(), key=lambda miss: miss[0] not in causes):
+        absence = f", and is absent now: {cause['reason']}" if (cause := causes.get(node)) else ""
+        yield f"{title(node)} missed {format_count(count, 'slot')}{absence}."
 
 
 def _follow(home: Home, console: Console, listed: calls.SlotList, title: _Title) -> None:
@@ -268,7 +274,7 @@ def _slot_table(rows: Sequence[calls.SlotRow], title: _Title) -> list[str]:
 
 
 def _slot_cells(row: calls.SlotRow, title: _Title) -> tuple[str, ...]:
-    content = ("no block", "", "", "", "")
+    content = ("no block needed" if row["missed"] == [] else "no block", "", "", "", "")
     if block := row["block"]:
         rank = "fallback" if block["rank"] is None else str(block["rank"])
         content = (title(block["leader"]), rank, str(block["votes"]), str(block["anchors"]), f"{block['fullness']} %")
