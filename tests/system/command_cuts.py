@@ -142,7 +142,10 @@ class Machine:
             if cuts_syncs:
                 syncs = enumerate(_each_sync(command, **options), 1)
                 cuts = {f"sync {at}": self._cut() for at, _ in syncs if at <= FIRST_SYNCS or not at % THEN_EVERY}
-                self._unchecked.append((home, words, has_daemons, {"exit": self._cut(), **cuts}))
+                cuts = {"exit": self._cut(), **cuts}
+                self._unchecked.append((home, words, has_daemons, cuts))
+                for data, *_ in cuts.values() if has_daemons else ():  # hundreds wait until the daemons have stopped
+                    data.compress()
             else:
                 subprocess.run(command, check=True, **options)
             self.cut_after(words, has_daemons=has_daemons)

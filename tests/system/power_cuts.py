@@ -55,12 +55,19 @@ class LoopDisk:
         """Boot from the disk, and discard it afterwards. It hides any disk that is mounted at `path`."""
         self.path = path or self.path
         self.path.mkdir(exist_ok=True)
+        if not self.image.exists():
+            run("tar", "-xPf", archive := self.image.with_suffix(".zst"))
+            archive.unlink()
         run("mount", "-o", f"loop,noatime,{MOUNT_OPTIONS[self.kind]}", self.image, self.path)
         device = run("findmnt", "-no", "SOURCE", self.path).split()[-1]
         self._statistics = Path("/sys/block", Path(device).name, "stat")
         yield self.path
         run("umount", self.path)
         self.image.unlink()
+
+    def compress(self):
+        """Save memory until the disk is mounted."""
+        run("tar", "-cSPf", self.image.with_suffix(".zst"), "-I", "zstd -1", "--remove-files", self.image)
 
     def _writes(self):
         """Return the sectors written so far, and the requests in flight."""
