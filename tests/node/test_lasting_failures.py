@@ -50,6 +50,7 @@ ELSEWHERE = {
     ),
     "it is a notice about the network file, not failed work": "chain.none",
     "it is repaired or repeated at once": "checkpoint.skipped replica.damaged",
+    "the updater's timer does the same work within minutes": "update.boot_start",
     "a peer is at fault": (
         "chain.double chain.refused frame.rejected index.page_missing peer.banned replica.rejected revision.unchecked "
         "session.missing"

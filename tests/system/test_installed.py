@@ -280,10 +280,11 @@ def test_newcomer_installs_a_checkpoint_of_the_service(machine):
     checks.check_checkpoint_is_served(machine)
 
 
-@covers("PeerFeature", "PresenceFeature", "ContactsFeature")
+@covers("PeerFeature", "PresenceFeature", "ContactsFeature", "InspectionFeature")
 def test_members_find_and_remember_each_other(machine):
     ours, theirs = met(machine)
     assert (ours["peers"], theirs["peers"]) == ([theirs["node"]], [ours["node"]])
+    assert len(machine.lucid("network", "ping", theirs["node"])["round_trips_ms"]) == 3
     machine.until(
         "contact", lambda: [each.node.hex() for each in read_contacts(machine.home.contacts)] == ours["peers"]
     )
