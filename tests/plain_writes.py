@@ -96,8 +96,6 @@ EXCUSED = {
     "its target is a stream or is in memory": (
         "node/commands/library/extract.py:run_extract",
         "node/overlay/consensus/agreement.py:_on_refetched",
-        "node/sessions/export/proof_page.py:stream_zip",
-        "node/sharing/files/folder_archive.py:_write",
     ),
     "demonstrations and test networks hold nothing of value": ("node/testbed/*",),
 }

@@ -2,13 +2,13 @@
 
 import html
 import time
-import zipfile
 from base64 import b64encode
 from collections.abc import Iterable, Iterator
 from importlib.resources import files
 from typing import Final
 
 from node.exits import UsageError
+from node.files.zip_stream import ZipEntry, zip_parts
 from node.text.console import size
 from pipeline.proofs.packaging import BESIDE_MARK, EMBEDDED_MARK
 from pipeline.proofs.remarks import Remarks
@@ -67,38 +67,10 @@ def zip_with_page(stem: str, parts: Iterable[bytes], remarks: Remarks | None = N
 
 def stream_zip(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[bytes]:
     """Stream an uncompressed ZIP file with these names and contents."""
-    sink = _Sink()
-    now = time.localtime()[:6]
-    with zipfile.ZipFile(sink, "w") as archive:
-        for name, parts in files:
-            with archive.open(zipfile.ZipInfo(name, now), "w", force_zip64=True) as member:
-                for part in parts:
-                    member.write(part)
-                    yield from sink.take()
-    yield from sink.take()
+    now = time.localtime()
+    return zip_parts(ZipEntry(name, now, parts) for name, parts in files)
 
 
 def _page(remarks: Remarks | None) -> bytes:
     encoded = b"" if remarks is None else b64encode(remarks.encode())
     return empty_page().replace(_REMARKS_MARK, _REMARKS_MARK + encoded, 1)
-
-
-class _Sink:
-    """A file that cannot seek, and keeps what is written until it is taken."""
-
-    def __init__(self) -> None:
-        self._written = list[bytes]()
-
-    def write(self, data: bytes, /) -> int:
-        self._written.append(data)
-        return len(data)
-
-    def take(self) -> list[bytes]:
-        taken, self._written = self._written, []
-        return taken
-
-    def flush(self) -> None:
-        pass
-
-    def close(self) -> None:
-        pass

@@ -1,13 +1,12 @@
 """A subdirectory of the shared directory as a ZIP archive, which is generated while it is downloaded.
 
 The files are stored without compression and in a fixed order. The archive's size is therefore known in advance, and an
-interrupted download resumes by generating the same bytes again. Source: PKWARE's APPNOTE.TXT, section 4.3.
+interrupted download resumes by generating the same bytes again.
 """
 
 import os
 import stat
 import time
-import zipfile
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Final, NamedTuple
 
 from blake3 import blake3
 
+from node.files.zip_stream import ZipEntry, zip_parts, zip_size
 from node.sharing.files.file_transfer import FileRefusedError
 from node.sharing.files.filenames import clean, free_names
 from node.sharing.files.folder_uploads import DEPTH_MAX, open_directory
@@ -22,11 +22,8 @@ from node.sharing.files.folder_uploads import DEPTH_MAX, open_directory
 ENTRIES_MAX: Final = 20_000
 """The maximum number of files and directories that are examined for one archive."""
 ARCHIVE_BYTES_MAX: Final = 2 * 10**9
-"""Up to this size, zipfile needs no ZIP64 records."""
+"""Up to this size, an archive needs no ZIP64 records."""
 _READ_BYTES: Final = 1 << 20
-_ENTRY_BYTES: Final = 30 + 16 + 46
-"""A file's local header, data descriptor and central directory header. Each header also contains the name."""
-_END_BYTES: Final = 22
 _DATES: Final = (315_532_800, 4_354_819_198)
 """The first and last time that ZIP can represent: the years 1980 to 2107."""
 _CHANGED: Final = "the folder has changed: download it again"
@@ -64,23 +61,6 @@ class FolderChanges(NamedTuple):
     renamed: int = 0
 
 
-class _Output:
-    """A stream that collects what zipfile writes. It cannot seek, so zipfile never revises a header."""
-
-    def __init__(self) -> None:
-        self.pending = bytearray()
-
-    def write(self, data: bytes, /) -> int:
-        self.pending += data
-        return len(data)
-
-    def flush(self) -> None:
-        pass
-
-    def close(self) -> None:
-        pass
-
-
 class FolderArchive:
     """The archive of one subdirectory, without links, special files, dotfiles, forbidden files and empty directories.
 
@@ -100,15 +80,14 @@ class FolderArchive:
         self._members = list(self._walk((name,), clean(name)))
         self.changes = FolderChanges(self._omitted, self._renamed)
         self.files = len(self._members)
-        self.size = _END_BYTES + sum(
-            _ENTRY_BYTES + 2 * len(member.name.encode()) + member.identity.size for member in self._members
-        )
+        self.size = zip_size((member.name, member.identity.size) for member in self._members)
         if self.size > ARCHIVE_BYTES_MAX:
             raise FileRefusedError(
                 f"a folder is limited to {ARCHIVE_BYTES_MAX // 10**9} GB: ask the owner to pack it into a file"
             )
-        self._output = _Output()
-        self._steps = self._write()
+        self._pending = bytearray()
+        self._unread = self._entries()
+        self._parts = zip_parts(self._unread)
 
     @property
     def version(self) -> str:
@@ -117,9 +96,10 @@ class FolderArchive:
 
     def read(self, count: int, /) -> bytes:
         """Return the next bytes, at most `count`. Raises FileRefusedError if a file has changed or cannot be read."""
-        pending = self._output.pending
+        pending = self._pending
         try:
-            for _ in self._steps if len(pending) < count else ():
+            for part in self._parts if len(pending) < count else ():
+                pending += part
                 if len(pending) >= count:
                     break
         except PermissionError as error:
@@ -132,7 +112,8 @@ class FolderArchive:
 
     def close(self) -> None:
         """Close the file that is being read."""
-        self._steps.close()
+        self._parts.close()
+        self._unread.close()
 
     def _walk(self, path: tuple[str, ...], prefix: str) -> Iterator[_ArchivedFile]:
         if len(path) > DEPTH_MAX:
@@ -172,18 +153,11 @@ class FolderArchive:
                     stats[entry.name] = entry.stat(follow_symlinks=False)
         return sorted(stats.items())
 
-    def _write(self) -> Generator[None, None, None]:
-        """Write the archive to the output, and yield after each part."""
-        with zipfile.ZipFile(self._output, "w", allowZip64=False) as archive:
-            for member in self._members:
-                seconds = min(max(member.identity.modified_ns // 10**9, _DATES[0]), _DATES[1])
-                header = zipfile.ZipInfo(member.name, time.gmtime(seconds)[:6])
-                header.external_attr = (stat.S_IFREG | 0o644) << 16
-                with archive.open(header, "w") as content, closing(self._blocks(member)) as blocks:
-                    for block in blocks:
-                        content.write(block)
-                        yield
-        yield
+    def _entries(self) -> Generator[ZipEntry, None, None]:
+        for member in self._members:
+            seconds = min(max(member.identity.modified_ns // 10**9, _DATES[0]), _DATES[1])
+            with closing(self._blocks(member)) as blocks:
+                yield ZipEntry(member.name, time.gmtime(seconds), blocks)
 
     def _blocks(self, member: _ArchivedFile) -> Generator[bytes, None, None]:
         """Yield a file's content, provided that it is still the file that was listed."""

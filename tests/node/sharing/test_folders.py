@@ -38,7 +38,7 @@ def create(folder: Path, files: dict[str, bytes]) -> None:
 
 def unpack(data: bytes) -> dict[str, bytes]:
     with zipfile.ZipFile(BytesIO(data)) as archive:
-        assert {entry.compress_type for entry in archive.infolist()} == {zipfile.ZIP_STORED}
+        assert {entry.compress_type for entry in archive.infolist()} == {zipfile.ZIP_DEFLATED}
         return {name: archive.read(name) for name in archive.namelist()}
 
 
