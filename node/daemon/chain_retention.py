@@ -8,13 +8,18 @@ last two periods are always kept.
 """
 
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import trio
 
 from consensus.encoding import MalformedError
 from consensus.history.ancestry import key_of
+from consensus.history.handover_log import HAND_OVERS
 from consensus.history.proof import genesis_trust
+from consensus.history.snapshot import PROOF
+from consensus.history.succession import NEWEST
 from consensus.ids import Address, Millis, NodeId, SessionId
 from consensus.params import RULES_3
 from node.accounts.rewards_api import RewardsApi
@@ -34,8 +39,10 @@ from node.sessions.onchain.anchor_evidence import (
     NotAnchoredError,
     encode_evidence,
     gather_without_hand_overs,
+    is_close_final,
     split_evidence,
 )
+from node.sessions.onchain.former_rows import FORMER, evidence_key
 from node.sessions.open_home import OpenHome
 from node.store import Delete, Key, Put, Store
 from node.store.chainrows import read_rows
@@ -83,6 +90,54 @@ class _FetchedRows(CopiedRows):
     def get(self, table: str, key: Key) -> bytes | None:
         """Return the value of a row."""
         return trio.from_thread.run_sync(self._store.peek, table, key)
+
+
+class AnchorSaver:
+    """The task that copies each closed session's final anchors to the table FORMER, where backups include them."""
+
+    def __init__(self, store: Store, folder: Path, terms: NetworkTerms) -> None:
+        self._store = store
+        self._folder = folder
+        self._network = terms.network
+        self._trust = genesis_trust(law_of(terms))
+        self._slot_s = terms.genesis.timing.slot_s
+
+    async def run(self) -> None:
+        """Save the anchors whenever finality has advanced, until cancelled."""
+        saved_at = None
+        while True:
+            await wait_period(self._slot_s)
+            if saved_at != (saved_at := self._store.peek(PROOF, (NEWEST,))):
+                await self.save()
+
+    async def save(self) -> None:
+        """Save the new handovers, which all sessions share, and then the evidence of sessions that have none."""
+        last = [
+            key[2:] async for key, _ in self._store.scan(FORMER, (self._network, HAND_OVERS), reverse=True, limit=1)
+        ]
+        async for key, row in self._store.scan(HAND_OVERS, start=last[0] if last else None):
+            if self._store.peek(FORMER, (self._network, HAND_OVERS, *key)) is None:
+                await self._store.commit([Put(FORMER, (self._network, HAND_OVERS, *key), row)])
+        async for key, _ in self._store.scan("manifests"):
+            assert isinstance(key[0], bytes)
+            session = SessionId(key[0])
+            if not (
+                self._store.peek(EVIDENCE, key[:1]) or self._store.peek(FORMER, evidence_key(self._network, session))
+            ):
+                await self._save_session(session)
+
+    async def _save_session(self, session: SessionId) -> None:
+        calls = {(OUTBOX, key): row async for key, row in self._store.scan(OUTBOX, (session,))}
+        if calls and (row := await trio.to_thread.run_sync(self._gather, session, _FetchedRows(calls, self._store))):
+            parts = split_evidence(session, row).items()
+            await self._store.commit([Put(FORMER, (self._network, EVIDENCE, *key), part) for key, part in parts])
+
+    def _gather(self, session: SessionId, rows: _FetchedRows) -> bytes | None:
+        """Return a session's evidence once its close is final. `verify` and `export` explain why there is none."""
+        with suppress(NotAnchoredError, MalformedError), read_rows(self._folder) as chain:
+            if is_close_final(session, rows, chain.get):
+                return encode_evidence(gather_without_hand_overs(session, rows, chain.get, self._trust, shortest=True))
+        return None
 
 
 class ChainRetention:

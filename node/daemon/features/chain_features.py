@@ -12,7 +12,7 @@ from node.chain.follower import Chain
 from node.chain.pool_api import PoolApi
 from node.chain.registration_pow import RegistrationProver
 from node.chain.voting.governance_api import GovernanceApi
-from node.daemon.chain_retention import ChainRetention
+from node.daemon.chain_retention import AnchorSaver, ChainRetention
 from node.daemon.context import DaemonContext
 from node.joining.sync.history import HistoryFetcher
 from node.joining.sync.protocol import PROTOCOL
@@ -94,6 +94,7 @@ class ChainFeature:
             chain, context.terms, context.calendar, opened.home.payrolls, context.tron, history
         )
         self._pruner = ChainRetention(opened, context.terms, chain, self.payrolls, accounts, control, now, context.log)
+        self._saver = AnchorSaver(opened.store, opened.home.chain, context.terms)
         self._sync.syncer.before_gap = self._pruner.archive_earnings
         self._restore_s = RESTORE_EPOCHS * context.calendar.epoch_ms / 1000
         TransferApi(chain, anchoring.outbox, now).register(control)
@@ -108,6 +109,7 @@ class ChainFeature:
         await tasks.nursery.start(self._chain.run)
         tasks.keep("admission", self._admission.run)
         tasks.keep("history", self._prune)
+        tasks.keep("saved anchors", self._saver.run)
         await self._sync.start(tasks)
 
     async def _prune(self) -> None:

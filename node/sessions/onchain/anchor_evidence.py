@@ -30,7 +30,7 @@ from consensus.signing import verify_as_is
 from node.chain.evidence import Anchor, AnchorEvidence
 from node.chain.execution.index import Get, payload_key, read_receipts, receipts_key
 from node.chain.execution.receipts import encode_receipts, kinds_of, on_branch, proof
-from node.chain.outbox_rows import OUTBOX, read_wanted
+from node.chain.outbox_rows import CLOSE, OUTBOX, read_wanted
 from node.sessions.records import RowSource
 from node.store import Key
 
@@ -156,6 +156,12 @@ def gather_without_hand_overs(
         )
     whole = replace(end or newest, headers=tuple(load_block(rows, at).header for at in range(first, after)))
     return AnchorEvidence(whole, tuple(_anchor(transaction, rows, chain) for transaction in final))
+
+
+def is_close_final(session: SessionId, rows: RowSource, chain: Get) -> bool:
+    """Return whether this node can prove that a session's close is final. Raises NotAnchoredError."""
+    height = _height(rows, _newest(rows))
+    return any(call.what == CLOSE and call.number <= height for call in _find_transactions(session, rows, chain))
 
 
 def encode_evidence(evidence: AnchorEvidence) -> bytes:

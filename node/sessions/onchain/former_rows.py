@@ -1,4 +1,7 @@
-"""The table "former": the evidence and earnings from networks that the node has left, by (network, table, *key)."""
+"""The table "former": the evidence and earnings from networks that the node has left, by (network, table, *key).
+
+It also has the final anchors of the current network, because backups include this table but no blocks.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -114,6 +114,8 @@ def anchors_of(
     if former is not None and (terms is None or is_late):
         return former
     anchors, missing = _current_anchors(local, terms, session, rows, obstacle, from_genesis=from_genesis)
+    if anchors is None and terms is not None:
+        anchors = _saved_anchors(terms, session, rows, from_genesis=from_genesis)
     if anchors is not None:
         return anchors, ""
     if not is_late:
@@ -143,6 +145,22 @@ def _former_anchors(
             return pack(gather(session, kept, lambda _key: None, trust, from_genesis=from_genesis)), ""
         except NotAnchoredError as error:
             return None, f"its anchors from {terms.genesis.name} cannot be proved ({error.__cause__ or error})"
+    return None
+
+
+def _saved_anchors(terms: NetworkTerms, session: SessionId, rows: RowSource, *, from_genesis: bool) -> bytes | None:
+    """Return the anchors that need no blocks, as in a directory that was restored from a backup, or None."""
+    saved = FormerRows(rows, terms.network)
+    source = next((each for each in (rows, saved) if each.get("evidence", (session,)) is not None), None)
+    if source is None:
+        return None
+    from node.sessions.onchain.anchor_evidence import NotAnchoredError, complete, gather_without_hand_overs
+
+    trust = genesis_trust(law_of(terms))
+    for hand_overs in (saved, rows):
+        with suppress(NotAnchoredError, MalformedError):  # the caller has the reason why the chain gives no anchors
+            bare = gather_without_hand_overs(session, source, lambda _key: None, trust)
+            return pack(complete(bare, hand_overs, trust, from_genesis=from_genesis))
     return None
 
 

@@ -5,6 +5,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import rlp
@@ -24,6 +25,7 @@ from consensus.ids import Address, Digest, Millis, session_id
 from consensus.params import RULES_2
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify_as_is
+from node.backup.storage.contents import TABLES
 from node.chain.contract_calls import anchor_head, close_session, open_session
 from node.chain.evidence import Anchor, AnchorEvidence, begun_at, judge, read_evidence
 from node.chain.execution.evm import Attributes, Evm, Grant
@@ -32,11 +34,14 @@ from node.chain.execution.receipts import encode_receipts, kinds_of, proof
 from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.outbox_rows import OUTBOX, WantedCall
-from node.daemon.chain_retention import ChainRetention, CopiedRows
+from node.daemon.chain_retention import AnchorSaver, ChainRetention, CopiedRows
 from node.ethereum.secp256k1 import address_of
 from node.files.failures import FailureStreak
+from node.home.data_directory import Home
 from node.runtime.log import EventLog
+from node.sessions.local import LocalSessions
 from node.sessions.onchain import anchor_evidence
+from node.sessions.onchain.verdict import anchors_of
 from node.store import Put
 from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.proofs.manifest import Closer, Head, Manifest, Opening, Signed, identity
@@ -327,6 +332,31 @@ def test_session_too_long_for_proof_is_rejected_with_both_lengths(
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", 8)
     with pytest.raises(anchor_evidence.NotAnchoredError, match="spans 8 blocks at most, and this session needs 9"):
         anchor_evidence.gather(SESSION, CopiedRows(anchored.rows), anchored.executed.get, anchored.trust)
+
+
+async def test_final_anchors_are_exported_from_the_tables_of_a_backup(
+    anchored: AnchoredSession, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr("node.daemon.chain_retention.read_rows", lambda _folder: nullcontext(anchored.executed))
+    for module in ("node.daemon.chain_retention", "node.sessions.onchain.verdict"):
+        monkeypatch.setattr(f"{module}.law_of", lambda _terms: None)
+        monkeypatch.setattr(f"{module}.genesis_trust", lambda _spec: anchored.trust)
+    terms = Mock(network=NETWORK)
+    monkeypatch.setattr("node.sessions.onchain.verdict.terms_in", lambda _file: terms)
+    restored = LocalSessions.of(Home(tmp_path))
+
+    async def anchors_after_backup(rows: dict[tuple[str, tuple[Any, ...]], bytes]) -> bytes | None:
+        store = MemoryStore()
+        await store.commit([Put("manifests", (SESSION,), b"closed"), *(Put(*name, row) for name, row in rows.items())])
+        await AnchorSaver(store, tmp_path, terms).save()
+        backed_up = {(table, key): row for table in TABLES async for key, row in store.scan(table)}
+        return anchors_of(restored, SESSION, CopiedRows(backed_up))[0]
+
+    anchors = await anchors_after_backup(anchored.rows)
+    assert anchors is not None
+    assert anchored.judged(read_evidence(anchors)).closed == anchored.judged().closed
+    unclosed = {name: row for name, row in anchored.rows.items() if name[0] != OUTBOX or name[1][1] != "close"}
+    assert await anchors_after_backup(unclosed) is None  # saving it now would leave out its close for ever
 
 
 async def test_evidence_is_stored_in_parts_before_pruning(
