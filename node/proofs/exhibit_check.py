@@ -15,15 +15,26 @@ from node.proofs.exhibits import excerpt_content, session_content
 from node.proofs.progress import StageProgress
 from node.proofs.recordings import bundle_secret
 from node.sessions.export.verification import VerificationResult
-from pipeline.excerpts.container import is_excerpt, read_excerpt
+from pipeline.excerpts.container import SealedExcerpt, is_excerpt, read_excerpt
 from pipeline.excerpts.content import open_excerpt
 from pipeline.exhibits.files import Exhibit, stamped_records, timestamp_files
-from pipeline.exhibits.names import PROOF, REQUIRED_FILES, VERSION, VERSION_NAME, VIDEO, is_enclosure
+from pipeline.exhibits.names import (
+    LATEST_VERSION,
+    PARTS_MAX,
+    PROOF,
+    REQUIRED_FILES,
+    VERSION_NAME,
+    VERSIONS,
+    VIDEO,
+    is_enclosure,
+    part_names,
+)
 from pipeline.exhibits.texts import ExhibitContent
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Fault, Verdict, verify_bundle
 from pipeline.proofs.manifest import Chunk
 from pipeline.proofs.repacked import PackagingError
+from pipeline.proofs.unsealed_loss import describe_unsealed_loss
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
@@ -32,9 +43,12 @@ if TYPE_CHECKING:
     from node.proofs.verify import VerifyRequest
 
 _PIECE: Final = 1 << 20
+_PARTS: Final = frozenset(part_names(PARTS_MAX))
+"""The paths that parts can have. Only the decrypted video shows which of them belong to an exhibit."""
 _DIFFERS: Final = "it is not the one that follows from the proof: it was changed or swapped"
 _FOREIGN: Final = "it does not belong to the exhibit, whose own files were not compared: move it out, and verify again"
 _ENCLOSED: Final = "it does not belong to the exhibit, whose own files match: move it out, and verify again"
+_NO_PART: Final = "it does not belong to the exhibit: the proof's video has no such part"
 _REPEATED: Final = "the exhibit has two files of this name, so it is unclear which one counts: ask for the original"
 _PACKED: Final = "the exhibit is packed in another archive: unpack that, and verify the exhibit's ZIP file or directory"
 
@@ -51,7 +65,9 @@ class ExhibitVerdict:
     """Why the exhibit cannot be read."""
     is_excerpt: bool = False
     not_covered: tuple[str, ...] = ()
-    """The added documents, if they are the only fault."""
+    """The added documents, if the exhibit's own files match."""
+    lost: str | None = None
+    """What is known of the bytes that were lost before sealing, if the exhibit's own files match."""
 
     def to_json(self) -> dict[str, object]:
         """Return the field `exhibit` of `verify --json`."""
@@ -68,7 +84,6 @@ def verify_exhibit(
         raise UsageError(f"{request.name} is an exhibit: unpack it, and use --seen and --with-keys on its {PROOF}")
     try:
         with open_exhibit(request.name) as given:
-            _check_version(given)
             checks, verdict = _verify(given, request, home, check_times, progress)
             return checks, replace(verdict, is_excerpt=is_excerpt(given.proof))
     except PackagingError as error:
@@ -86,12 +101,17 @@ def _not_compared(reason: str) -> Fault:
     return Fault("exhibit", f"the video, the trail and the page of facts were NOT compared: {reason}")
 
 
-def _check_version(given: GivenExhibit) -> None:
-    if VERSION_NAME in given.files:
-        with given.files[VERSION_NAME].open() as file:
-            version = file.read(16)
-        if version != VERSION and re.fullmatch(rb"[1-9][0-9]*\n", version):
-            raise PackagingError(f"it is an exhibit of version {int(version)}: use a newer version of Lucid")
+def _version_of(given: GivenExhibit) -> int:
+    """Return the version of the format. A missing or garbled file is reported by the comparison."""
+    if VERSION_NAME not in given.files:
+        return LATEST_VERSION
+    with given.files[VERSION_NAME].open() as file:
+        stated = file.read(16)
+    if not re.fullmatch(rb"[1-9][0-9]*\n", stated):
+        return LATEST_VERSION
+    if int(stated) not in VERSIONS:
+        raise PackagingError(f"it is an exhibit of version {int(stated)}: use a newer version of Lucid")
+    return int(stated)
 
 
 def _verify(
@@ -104,13 +124,14 @@ def _verify(
     def refused(*faults: Fault) -> VerificationResult:
         return replace(checks, verdict=replace(checks.verdict, faults=faults))
 
+    version = _version_of(given)
     sealed = read_excerpt(given.proof) if request.excerpt and is_excerpt(given.proof) else None
-    checks = check_times(sealed.records if sealed else _verify_proof(given))
+    proof = sealed.records if sealed else _verify_proof(given)
+    lost = describe_unsealed_loss(proof) if version > 1 and not sealed else None
+    checks = check_times(replace(proof, faults=()) if lost else proof)
     records = checks.verdict
-    if faults := records.faults or _faults_in_names(given, records):
+    if faults := records.faults or _faults_in_names(given, records) or _faults_in_content(proof, sealed):
         return refused(*faults), ExhibitVerdict()
-    if records.handover is None or not (sealed or records.with_chunks):
-        return refused(Fault(PROOF, "it does not contain the recording and its key")), ExhibitVerdict()
     try:
         secret = bundle_secret(records, request.name, home, request.passphrase_file)
     except (UsageError, UnavailableError) as error:
@@ -118,7 +139,7 @@ def _verify(
     try:
         excerpt = open_excerpt(sealed, secret) if sealed else None
         content = excerpt_content(excerpt) if excerpt else _bundle_content(given.proof, records, secret)
-        expected = _derive_digests(given, content, records, progress)
+        expected = _derive_digests(given, content, records, version, progress)
     except (MalformedError, DamagedChunkError) as error:
         return refused(Fault(PROOF, str(error))), ExhibitVerdict()
     except MalformedVideoError as error:
@@ -126,8 +147,16 @@ def _verify(
     if differing := _differences(given, expected):
         return refused(*differing), ExhibitVerdict()
     if added := _added_files(given, records):
-        return refused(*(Fault(repr(name), _ENCLOSED) for name in added)), ExhibitVerdict(not_covered=(*added,))
-    return replace(checks, excerpt=coverage_of(excerpt) if excerpt else None), ExhibitVerdict(expected[VIDEO])
+        enclosed = (Fault(repr(name), _ENCLOSED) for name in added)
+        return refused(*proof.faults, *enclosed), ExhibitVerdict(not_covered=(*added,), lost=lost)
+    checks = replace(checks, excerpt=coverage_of(excerpt) if excerpt else None)
+    return refused(*proof.faults), ExhibitVerdict(expected[VIDEO], lost=lost)
+
+
+def _faults_in_content(records: Verdict, excerpt: SealedExcerpt | None) -> tuple[Fault, ...]:
+    if records.handover is None or not (excerpt or records.with_chunks):
+        return (Fault(PROOF, "it does not contain the recording and its key"),)
+    return ()
 
 
 def _verify_proof(given: GivenExhibit) -> Verdict:
@@ -142,7 +171,13 @@ def _verify_proof(given: GivenExhibit) -> Verdict:
 
 
 def _differences(given: GivenExhibit, digests: dict[str, str]) -> list[Fault]:
-    return [Fault(name, _DIFFERS) for name, digest in digests.items() if _digest(given.files[name]) != digest]
+    faults = [Fault(repr(name), _NO_PART) for name in sorted(_PARTS & given.files.keys() - digests.keys())]
+    for name, digest in digests.items():
+        if name not in given.files:
+            faults.append(Fault(name, "it is missing"))
+        elif _digest(given.files[name]) != digest:
+            faults.append(Fault(name, _DIFFERS))
+    return faults
 
 
 def _own_files(records: Verdict) -> set[str]:
@@ -150,7 +185,7 @@ def _own_files(records: Verdict) -> set[str]:
 
 
 def _added_files(given: GivenExhibit, records: Verdict) -> list[str]:
-    return sorted([*given.others, *(given.files.keys() - _own_files(records))])
+    return sorted([*given.others, *(given.files.keys() - _own_files(records) - _PARTS)])
 
 
 def _faults_in_names(given: GivenExhibit, records: Verdict) -> tuple[Fault, ...]:
@@ -169,7 +204,7 @@ def _bundle_content(proof: memoryview, records: Verdict, secret: bytes) -> Exhib
 
 
 def _derive_digests(
-    given: GivenExhibit, content: ExhibitContent, records: Verdict, progress: StageProgress
+    given: GivenExhibit, content: ExhibitContent, records: Verdict, version: int, progress: StageProgress
 ) -> dict[str, str]:
     """Return the SHA-256 that each file must have."""
     video_bytes = given.files[VIDEO].size
@@ -184,7 +219,7 @@ def _derive_digests(
             release_pages(given.proof)
             yield part
 
-    exhibit = Exhibit(replace(content, read=read), stamped_records(records), on_measured)
+    exhibit = Exhibit(replace(content, read=read), stamped_records(records), on_measured, version)
     proof = (bytes(given.proof[at : at + _PIECE]) for at in range(0, len(given.proof), _PIECE))
     done, total = 0, sum(file.size for file in given.files.values())
     for _, parts in exhibit.files(proof):

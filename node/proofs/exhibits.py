@@ -8,14 +8,17 @@ from functools import partial
 from node.exits import CheckFailedError, UnavailableError
 from node.proofs.bundles import PreparedBundle
 from node.proofs.progress import StageProgress, no_progress
-from node.sessions.export.playback import Recording
+from node.sessions.export.playback import Recording, check_has_picture
 from node.sessions.export.proof_page import stream_zip
 from node.sessions.replicas.repair_client import repair_session
 from pipeline.excerpts.content import Excerpt
 from pipeline.exhibits.files import Exhibit, stamped_records
+from pipeline.exhibits.names import LATEST_VERSION
 from pipeline.exhibits.texts import ExhibitContent
 from pipeline.proofs.bundle import Verdict, verify
+from pipeline.proofs.extent import recorded_ms
 from pipeline.proofs.manifest import Chunk, first_frame_time
+from pipeline.proofs.unsealed_loss import describe_unsealed_loss
 from pipeline.sealing.restore import DamagedChunkError, Repair
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
@@ -29,31 +32,44 @@ def session_content(
     assert opening is not None
     assert manifest is not None
     recording = Recording(opening, manifest.gaps, manifest.ended, records.chunks, records.heads, read, secret, repair)
-    origin = first_frame_time(opening, records.chunks)
+    origin, length_ms = first_frame_time(opening, records.chunks), recorded_ms(opening, records.chunks, manifest.ended)
     return ExhibitContent(
-        opening, manifest, origin, lambda each: recording.plain(each) if each in opening.streams else ()
+        opening, manifest, origin, length_ms, lambda each: recording.plain(each) if each in opening.streams else ()
     )
 
 
 def excerpt_content(excerpt: Excerpt) -> ExhibitContent:
     """Return the content of an excerpt."""
     disclosed = {stream: excerpt.spans(stream) for stream in Stream}
-    return ExhibitContent(excerpt.opening, excerpt.manifest, excerpt.origin, excerpt.parts, disclosed)
+    return ExhibitContent(
+        excerpt.opening, excerpt.manifest, excerpt.origin, excerpt.length_ms, excerpt.parts, disclosed
+    )
 
 
 def prepare_exhibit(
-    prepared: PreparedBundle, source: bytes | Excerpt, progress: StageProgress = no_progress
+    prepared: PreparedBundle,
+    source: bytes | Excerpt,
+    progress: StageProgress = no_progress,
+    version: int = LATEST_VERSION,
 ) -> Exhibit:
     """Read the content once, so that any error precedes the first byte. Blocks; raises CommandError.
 
     `source` is the session's secret for a whole recording, or else the excerpt.
     """
     records = replace(verify(prepared.records.evidence(None)), timestamps=prepared.timestamps)
-    if records.faults:
+    is_loss = describe_unsealed_loss(records) is not None
+    if is_loss and version == 1:
+        raise CheckFailedError(
+            "this session lost bytes before it was sealed, which an exhibit of version 1 cannot state: "
+            "export it in the current version"
+        )
+    if records.faults and not is_loss:
         raise CheckFailedError(
             f"this session's records report damage ({records.faults[0].reason}), so its exhibit would not verify: "
             "export its proof and its video separately"
         )
+    assert records.manifest is not None
+    check_has_picture(records.manifest.gaps, records.chunks)
     if isinstance(source, Excerpt):
         content = excerpt_content(source)
     else:
@@ -64,7 +80,9 @@ def prepare_exhibit(
     with _explained():
         for _ in content.read(Stream.AUDIT):  # a damaged trail is refused before anything is written
             pass
-        return Exhibit(content, stamped_records(records), lambda done: progress("read", min(done, total), total))
+        return Exhibit(
+            content, stamped_records(records), lambda done: progress("read", min(done, total), total), version
+        )
 
 
 def stream_exhibit(exhibit: Exhibit, proof: Iterable[bytes]) -> Iterator[bytes]:

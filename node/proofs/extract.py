@@ -18,8 +18,10 @@ from node.proofs.progress import StageProgress, no_progress
 from node.proofs.recordings import open_recording
 from node.proofs.verify import VerifyRequest, verify_visit_file
 from node.sessions.export.coverage import ExcerptCoverage, format_spans, subtract
-from node.sessions.export.playback import Recording
+from node.sessions.export.playback import Recording, check_has_picture
 from node.text.console import clock
+from pipeline.exhibits.names import PARTS_MAX
+from pipeline.proofs.extent import recorded_ms
 from pipeline.proofs.manifest import Chunk
 from pipeline.sealing.cut_points import unpadded_trail
 from pipeline.sealing.restore import DamagedChunkError
@@ -31,6 +33,7 @@ from pipeline.video.spool import Spool, SpoolError
 
 SHORTFALL_MS: Final = 250
 """How much shorter than requested a clip can be without a warning."""
+_SPLIT_NEEDS_FILE: Final = "--split writes further video files: name a file with --out, and omit --raw and --stream"
 _PIECE: Final = 1 << 20
 
 
@@ -56,8 +59,12 @@ class ExtractRequest:
     passphrase_file: str | None = None
     excerpt: bool = False
     """Accept an excerpt, which is otherwise refused."""
+    split: bool = False
+    """If the picture changes its size, also write a file for each stretch of one size, beside `out`."""
 
     def __post_init__(self) -> None:
+        if self.split and (self.raw or self.stream is not Stream.VIDEO or not isinstance(self.out, str | Path)):
+            raise UsageError(_SPLIT_NEEDS_FILE)
         if self.sharp and (self.raw or self.stream is not Stream.VIDEO):
             raise UsageError("--sharp re-encodes the video: it cannot be used with --raw or another --stream")
         if self.span is None:
@@ -78,12 +85,25 @@ class ExtractRequest:
         return round(1000 * (self.since_s or 0)), round(1000 * (self.until_s or 1e9))
 
 
+class ExtractedPart(NamedTuple):
+    """A file with one stretch of a video."""
+
+    name: str
+    start_ms: int
+    width: int
+    height: int
+
+
 class ExtractedFile(NamedTuple):
     """What was written."""
 
     size: int
     is_mp4: bool
     has_tiles: bool
+    stretches: int = 1
+    """The number of its stretches of one picture size."""
+    parts: tuple[ExtractedPart, ...] = ()
+    """The further files, which have one stretch each."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +164,7 @@ def _extract_visit(name: str, request: ExtractRequest, progress: StageProgress) 
             video = movie([RecordedStream(pieces)], span=request.span, sharp=sharp)
         except MalformedVideoError as error:
             raise CheckFailedError(f"{name} cannot be converted: {error}; nothing was written") from error
-        written = _write(video.parts, out)
+        written = _write_movie(video, out, request)
     assert verdict.statement is not None
     return ExtractResult(verdict.statement.session, written, None if sharp is None else sharp.report, is_visit=True)
 
@@ -169,7 +189,7 @@ def _extract_excerpt(data: memoryview, home: Home, request: ExtractRequest, prog
             written = _write(unpadded_trail(excerpt.parts(stream)), out)
         else:
             tracks = excerpt_tracks(excerpt) if stream is Stream.VIDEO else excerpt_tracks(excerpt, (stream,))
-            written = _write(movie(tracks, excerpt_chapters(excerpt, stream), sharp=sharp).parts, out)
+            written = _write_movie(movie(tracks, excerpt_chapters(excerpt, stream), sharp=sharp), out, request)
             warnings.append(f"this file starts at {clock(spans[0][0] / 1000)} of the recording, and carries no proof")
     if stream is Stream.VIDEO and (between := subtract([(spans[0][0], spans[-1][1])], spans)):
         warnings.append(f"players keep showing the last picture during the withheld {format_spans(between)}")
@@ -193,8 +213,7 @@ def _extract_recording(recording: Recording, request: ExtractRequest, progress: 
             total = sum(chunk.size for chunk in chunks) * (2 if is_indexed else 1)
             recording = _counting(recording, lambda done: progress("extracted", done, total))
         video = recording.movie(streams, request.span, sharp) if is_indexed else None
-        parts = recording.plain(request.stream) if video is None else video.parts
-        written = _write(unpadded_trail(parts) if request.stream is Stream.AUDIT and not request.raw else parts, out)
+        written = _write_stream(recording, out, request) if video is None else _write_movie(video, out, request)
     gaps = [] if video is None or request.span is None else recording.reasons_if_empty(request.stream, video)
     return ExtractResult(
         recording.opening.session,
@@ -202,7 +221,7 @@ def _extract_recording(recording: Recording, request: ExtractRequest, progress: 
         None if sharp is None else sharp.report,
         is_indexed=is_indexed,
         is_gap=bool(gaps),
-        recorded_ms=0 if recording.ended is None else recording.ended - recording.opening.started,
+        recorded_ms=0 if recording.ended is None else recorded_ms(recording.opening, recording.chunks, recording.ended),
         warnings=() if video is None else tuple(_clip_warnings(request, video, gaps)),
         early_end=recording.early_end,
     )
@@ -211,6 +230,8 @@ def _extract_recording(recording: Recording, request: ExtractRequest, progress: 
 def _selected_streams(recording: Recording, request: ExtractRequest) -> list[Stream]:
     if request.stream not in recording.opening.streams:
         raise UnavailableError(f"this session has no {request.stream.name.lower()} stream")
+    if request.stream is not Stream.AUDIT and not request.raw:
+        check_has_picture(recording.gaps, recording.chunks)
     if request.stream is Stream.VIDEO and not request.raw:
         return [stream for stream in recording.opening.streams if stream is not Stream.AUDIT]
     return [request.stream]
@@ -219,7 +240,7 @@ def _selected_streams(recording: Recording, request: ExtractRequest) -> list[Str
 def _needs_index(recording: Recording, request: ExtractRequest, streams: Sequence[Stream]) -> bool:
     if request.stream is Stream.AUDIT or request.raw:
         return False
-    return bool(request.index or request.sharp or request.span or recording.needs_index(streams))
+    return bool(request.index or request.split or request.sharp or request.span or recording.needs_index(streams))
 
 
 def _counting(recording: Recording, progress: Callable[[int], None]) -> Recording:
@@ -292,6 +313,26 @@ def _temporary_directory() -> Path:
     """Return the directory for a large temporary file. /tmp is often kept in memory."""
     usual = tempfile.gettempdir()
     return Path("/var/tmp" if usual == "/tmp" and os.access("/var/tmp", os.W_OK) else usual)  # noqa: S108
+
+
+def _write_stream(recording: Recording, out: BinaryIO, request: ExtractRequest) -> ExtractedFile:
+    parts = recording.plain(request.stream)
+    return _write(unpadded_trail(parts) if request.stream is Stream.AUDIT and not request.raw else parts, out)
+
+
+def _write_movie(video: Movie, out: BinaryIO, request: ExtractRequest) -> ExtractedFile:
+    """Write a movie, and any files of its stretches that were requested. After an error, none of those remains."""
+    parts = list[ExtractedPart]()
+    with contextlib.ExitStack() as stack:
+        for number, stretch in enumerate(video.stretches[:PARTS_MAX] if request.split else (), 1):
+            whole = Path(str(request.out))
+            name = str(whole.with_stem(f"{whole.stem}-{number:02}"))
+            _write(stretch.build(), file := stack.enter_context(output(name)))
+            file.flush()  # a full disk must show before any of the files is there
+            parts.append(ExtractedPart(name, stretch.start_ms, *stretch.size))
+        written = _write(video.parts, out)
+        out.flush()
+    return written._replace(stretches=len(video.stretches) or 1, parts=tuple(parts))
 
 
 def _write(parts: Iterable[bytes], out: BinaryIO) -> ExtractedFile:

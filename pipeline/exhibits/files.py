@@ -5,8 +5,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from consensus.records import unpack
-from pipeline.exhibits.names import FACTS, PROOF, READABLE_TRAIL, SUMS, TRAIL, VERSION, VERSION_NAME, VIDEO
-from pipeline.exhibits.texts import ExhibitContent, StampedRecord, facts_page, readable_trail
+from pipeline.exhibits import texts, texts_v2
+from pipeline.exhibits.names import (
+    FACTS,
+    LATEST_VERSION,
+    PROOF,
+    READABLE_TRAIL,
+    SUMS,
+    TRAIL,
+    VERSION_NAME,
+    VIDEO,
+    part_names,
+)
+from pipeline.exhibits.texts import ExhibitContent, StampedRecord
 from pipeline.exhibits.video import ExhibitVideo
 from pipeline.proofs.bundle import Verdict
 from pipeline.proofs.timestamps import SignedRecords, Subject, Timestamps
@@ -20,20 +31,33 @@ class Exhibit:
     """An exhibit whose files can be streamed."""
 
     def __init__(
-        self, content: ExhibitContent, stamps: Sequence[StampedRecord], on_measured: Callable[[int], None]
+        self,
+        content: ExhibitContent,
+        stamps: Sequence[StampedRecord],
+        on_measured: Callable[[int], None],
+        version: int = LATEST_VERSION,
     ) -> None:
         """Read the video and the sound once. Raises MalformedVideoError if the recording has no exhibit."""
         self._content = content
         self._stamps = stamps
         self.video = ExhibitVideo(content.read, on_measured)
+        self.version = version
+        self.part_names = part_names(self.video.resizes + 1) if version > 1 else []
+        """The paths of the videos that have one picture size each."""
+        self.lost = texts_v2.describe_loss(content.manifest) if version > 1 else None
+        """What the texts say first, if the recording lost bytes before it was sealed."""
         self.digests = dict[str, str]()
         """The SHA-256 in hex of each file that `files` has produced."""
 
     def files(self, proof: Iterable[bytes]) -> Iterator[tuple[str, Iterator[bytes]]]:
         """Yield each file's path and parts. Read a file to its end before the next, which may state its hash."""
         content = self._content
-        yield self._hashed(VERSION_NAME, [VERSION])
+        readable_trail = texts.readable_trail if self.version == 1 else texts_v2.readable_trail
+        facts_page = texts.facts_page if self.version == 1 else texts_v2.facts_page
+        yield self._hashed(VERSION_NAME, [b"%d\n" % self.version])
         yield self._hashed(VIDEO, self.video.parts())
+        for name, parts in zip(self.part_names, self.video.stretch_files(), strict=False):
+            yield self._hashed(name, parts)
         yield self._hashed(READABLE_TRAIL, readable_trail(content, self.video))
         yield self._hashed(TRAIL, unpadded_trail(content.read(Stream.AUDIT)))
         yield self._hashed(PROOF, proof)

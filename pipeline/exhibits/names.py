@@ -5,7 +5,8 @@ from collections.abc import Collection
 from typing import Final
 
 VERSION_NAME: Final = "lucid-exhibit"
-VERSION: Final = b"1\n"
+VERSIONS: Final = (1, 2)
+LATEST_VERSION: Final = VERSIONS[-1]
 VIDEO: Final = "video.mp4"
 READABLE_TRAIL: Final = "trail.txt"
 TRAIL: Final = "trail.jsonl"
@@ -13,14 +14,22 @@ PROOF: Final = "proof.tar"
 FACTS: Final = "facts.html"
 SUMS: Final = "SHA256SUMS"
 REQUIRED_FILES: Final = (VERSION_NAME, VIDEO, READABLE_TRAIL, TRAIL, PROOF, FACTS, SUMS)
+PARTS_MAX: Final = 20
+"""How many stretches of one picture size get a file of their own."""
 _DOCUMENT: Final = re.compile(r".*\.(pdf|docx?|odt|rtf|eml|msg|zip)|[ -~]*\.txt")
 _OWN_WORDS: Final = re.compile(r"video|trail|proof|facts|sha256sums|lucid-exhibit")
+
+
+def part_names(stretches: int) -> list[str]:
+    """Return the paths of the further videos of version 2, for a video with this many stretches of one size."""
+    count = min(stretches, PARTS_MAX) if stretches > 1 else 0
+    return [f"parts/video-{number:02}.mp4" for number in range(1, count + 1)]
 
 
 def is_enclosure(path: str) -> bool:
     """Return whether an added file is a document, such as a cover letter, that cannot pass for one of the exhibit's.
 
-    Printing the page of facts gives facts.pdf. pipeline/proofs/lucid_check.py has the same rule.
+    Printing the page of facts gives facts.pdf. lucid_check.py and the auditor's page have the same rule.
     """
     name = path.rpartition("/")[2].lower()
     is_document = name.isprintable() and _DOCUMENT.fullmatch(name) is not None

@@ -11,11 +11,13 @@ import struct
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
+from dataclasses import dataclass
 from itertools import chain, islice, repeat
 from typing import IO, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from pipeline.excerpts.runs import fragment_times
+from pipeline.exhibits.names import PARTS_MAX
 from pipeline.stream import Stream
 from pipeline.video.boxes import MATRIX, box, split_fragment, time_of
 from pipeline.video.fmp4 import MalformedVideoError, boxes
@@ -47,6 +49,16 @@ class _TimedSample(NamedTuple):
     is_key: bool = False
 
 
+@dataclass(slots=True)
+class Stretch:
+    """Consecutive samples of the video, from a keyframe on, whose pictures have one size."""
+
+    start_ms: int
+    size: tuple[int, int]
+    samples: int = 0
+    data_bytes: int = 0
+
+
 class ExhibitVideo:
     """The video of an exhibit, and the figures about it that the page of facts states."""
 
@@ -62,9 +74,17 @@ class ExhibitVideo:
         self.has_sound = bool(first_sound)
         self.first_size = size = frame_size(first_frame[0].description[_ENTRY_AT:])
         self.resizes = self.length_ms = self.data_bytes = 0
+        stretch = Stretch(0, size)
+        self.stretches = [stretch]
+        """The stretches that can have a file of their own, and the one after them."""
         for sample in self._samples():
             if sample.is_key and size != (size := frame_size(sample.description[_ENTRY_AT:])):
                 self.resizes += 1
+                stretch = Stretch(sample.ticks // _TICKS_PER_MS, size)
+                if self.resizes <= PARTS_MAX:
+                    self.stretches.append(stretch)
+            stretch.samples += 1
+            stretch.data_bytes += len(sample.data)
             lasts = _LAST_FRAME_MS * _TICKS_PER_MS if sample.stream is Stream.VIDEO else _SOUND_FRAME_TICKS
             self.length_ms = max(self.length_ms, (sample.ticks + lasts) // _TICKS_PER_MS)
             if sample.ticks + lasts >= _LENGTH_TICKS:
@@ -74,29 +94,13 @@ class ExhibitVideo:
 
     def parts(self) -> Iterator[bytes]:
         """Yield the file."""
-        with ExitStack() as stack:
-            tracks = dict[Stream, _TrackIndex]()
-            pending = bytearray(_FTYP + _MDAT.pack(1, b"mdat", _MDAT.size + self.data_bytes))
-            offset = len(pending)
-            for sample in self._samples():
-                if sample.stream not in tracks:
-                    tracks[sample.stream] = _TrackIndex(sample, lambda: stack.enter_context(tempfile.TemporaryFile()))
-                tracks[sample.stream].add(sample, offset)
-                offset += len(sample.data)
-                pending += sample.data
-                if len(pending) >= _PIECE:
-                    yield bytes(pending)
-                    pending.clear()
-            yield bytes(pending)
-            length = self.length_ms.to_bytes(8)
-            head = box(b"mvhd", 1 << 24, bytes(16), 1000, length, 1 << 16, 1 << 24, bytes(8), MATRIX, bytes(24), 3)
-            for piece in _nest(b"moov", head, *chain.from_iterable(tracks[each].encode() for each in sorted(tracks))):
-                if isinstance(piece, bytes):
-                    yield piece
-                else:
-                    piece.seek(0)
-                    while data := piece.read(_PIECE):
-                        yield data
+        return _movie(self._samples(), self.data_bytes)
+
+    def stretch_files(self) -> Iterator[Iterator[bytes]]:
+        """Yield the parts of a file for each stretch. They share one pass, so read each to its end before the next."""
+        samples = self._samples()
+        for stretch in self.stretches:
+            yield _movie(islice(samples, stretch.samples), stretch.data_bytes)
 
     def _samples(self) -> Iterator[_TimedSample]:
         zero = self.zero_ms * _TICKS_PER_MS
@@ -104,6 +108,33 @@ class ExhibitVideo:
         frames = enumerate(_video_frames(self._read(Stream.VIDEO)))
         video = (frame._replace(ticks=frame.ticks - zero if number else 0) for number, frame in frames)
         return heapq.merge(video, _unbroken(_sound_frames(self._read(Stream.SOUND)), zero))
+
+
+def _movie(samples: Iterable[_TimedSample], data_bytes: int) -> Iterator[bytes]:
+    """Yield an MP4 in which each track starts at 0:00 with its first sample."""
+    with ExitStack() as stack:
+        tracks = dict[Stream, _TrackIndex]()
+        pending = bytearray(_FTYP + _MDAT.pack(1, b"mdat", _MDAT.size + data_bytes))
+        offset = len(pending)
+        for sample in samples:
+            if sample.stream not in tracks:
+                tracks[sample.stream] = _TrackIndex(sample, lambda: stack.enter_context(tempfile.TemporaryFile()))
+            tracks[sample.stream].add(sample, offset)
+            offset += len(sample.data)
+            pending += sample.data
+            if len(pending) >= _PIECE:
+                yield bytes(pending)
+                pending.clear()
+        yield bytes(pending)
+        length = max(track.end_ms for track in tracks.values()).to_bytes(8)
+        head = box(b"mvhd", 1 << 24, bytes(16), 1000, length, 1 << 16, 1 << 24, bytes(8), MATRIX, bytes(24), 3)
+        for piece in _nest(b"moov", head, *chain.from_iterable(tracks[each].encode() for each in sorted(tracks))):
+            if isinstance(piece, bytes):
+                yield piece
+            else:
+                piece.seek(0)
+                while data := piece.read(_PIECE):
+                    yield data
 
 
 def _fragments(stream: Stream, parts: Iterable[bytes]) -> Iterator[tuple[bytes, bytes, bytes]]:
@@ -185,9 +216,15 @@ class _TrackIndex:
         self._count = self._key_count = self._last_ms = 0
         self._durations, self._sizes, self._offsets, self._keys = (new_file() for _ in range(4))
 
+    @property
+    def end_ms(self) -> int:
+        if self._first.stream is Stream.VIDEO:
+            return self._last_ms + _LAST_FRAME_MS
+        return self._count * _SOUND_FRAME_TICKS // _TICKS_PER_MS
+
     def add(self, sample: _TimedSample, offset: int) -> None:
         if sample.stream is Stream.VIDEO:
-            ms = sample.ticks // _TICKS_PER_MS
+            ms = (sample.ticks - self._first.ticks) // _TICKS_PER_MS
             if self._count:
                 self._durations.write(struct.pack(">II", 1, ms - self._last_ms))
             self._last_ms = ms
@@ -204,14 +241,13 @@ class _TrackIndex:
         if self._first.stream is Stream.VIDEO:
             number, volume, scale, handler, header = 1, 0, 1000, b"vide", box(b"vmhd", 1, 0, 0)
             width, height = frame_size(description[_ENTRY_AT:])
-            end = length = self._last_ms + _LAST_FRAME_MS
+            length = self.end_ms
             times = _nest(b"stts", 0, count, self._durations, 1, _LAST_FRAME_MS)
             keys = _nest(b"stss", 0, self._key_count, self._keys)
         else:
             number, volume, scale, handler, header = 2, 1 << 24, 48_000, b"soun", box(b"smhd", 0, 0)
             width = height = 0
             length = count * _SOUND_FRAME_TICKS
-            end = length // _TICKS_PER_MS
             times, keys = _nest(b"stts", 0, 1, count, _SOUND_FRAME_TICKS), []
         sizes, offsets = _nest(b"stsz", 0, 0, count, self._sizes), _nest(b"co64", 0, count, self._offsets)
         table = _nest(b"stbl", description, *times, box(b"stsc", 0, 1, 1, 1, 1), *sizes, *offsets, *keys)
@@ -221,7 +257,7 @@ class _TrackIndex:
             box(b"hdlr", 0, 0, handler, bytes(13)),
             *_nest(b"minf", header, box(b"dinf", box(b"dref", 0, 1, box(b"url ", 1))), *table),
         )
-        shape = number, 0, end.to_bytes(8), bytes(12), volume, MATRIX, width << 16, height << 16
+        shape = number, 0, self.end_ms.to_bytes(8), bytes(12), volume, MATRIX, width << 16, height << 16
         return _nest(b"trak", box(b"tkhd", 1 << 24 | 3, bytes(16), *shape), *media)
 
 

@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice, pairwise
+from itertools import groupby, islice, pairwise
 from pathlib import Path
 from typing import IO, Any
 
@@ -58,6 +58,8 @@ LAST, RAW = 1, 2
 EPHEMERAL = 0
 ZEROS = bytes(32)
 PLAINTEXT_BYTES = 64_000_000
+WAITING = "waiting for the first guest"
+WAITS = (WAITING, f"{WAITING}; the process that sees the screen was still starting")
 LOCKED = "the passphrase is needed: add --passphrase-file FILE, or run this in a terminal and type it"
 NO_RECIPIENT = "no passphrase opens this file: ask the sender for one that has a passphrase"
 
@@ -330,11 +332,14 @@ def check_manifest(bundle: Bundle) -> None:
         bundle.verify("consent", consent, participant["signature"], participant["key"])
 
 
-def check_incidents(bundle: Bundle) -> None:
-    """The incidents of check 3. They come last, so that the verdict can say whether everything else holds."""
+def check_incidents(bundle: Bundle, *, accepts_loss: bool) -> str:
+    """The incidents of check 3. They come last, so that the verdict can say whether everything else holds.
+
+    Return the explanation of bytes that were lost before sealing, if there are any and they are accepted.
+    """
     damage = [incident["what"] for incident in bundle.manifest["incidents"] if incident["damaging"]]
     if not damage:
-        return
+        return ""
     unreadable = (
         "the header of the journal of [a-z]+/[0-9]+ was changed|the journal of [a-z]+/[0-9]+: record [0-9]+ "
         "(?:does not authenticate|was changed; ([0-9]{1,12}) bytes are lost)"
@@ -344,11 +349,13 @@ def check_incidents(bundle: Bundle) -> None:
     require(len(losses) == len(damage), fault)
     counted = sum(int(loss[1] or 0) for loss in losses)
     amount = str(counted) if all(loss[1] for loss in losses) else f"More than {counted}" if counted else "Some"
-    raise NotValidError(
-        f"{fault}\nThe {'sealed data is' if bundle.present and not bundle.is_excerpt else 'signed records are'} "
+    explanation = (
+        f"The {'sealed data is' if bundle.present and not bundle.is_excerpt else 'signed records are'} "
         f"unchanged. {amount} bytes were lost before sealing, by a power cut or a change, which the proof cannot tell "
-        f"apart.\n  signer   {bundle.opening['identity'].hex()}"
+        "apart."
     )
+    require(accepts_loss, f"{fault}\n{explanation}\n  signer   {bundle.opening['identity'].hex()}")
+    return explanation
 
 
 def check_policy(bundle: Bundle) -> None:
@@ -742,6 +749,7 @@ def check_runs(bundle: Bundle, stream: int, runs: list[Run], file: IO[bytes]) ->
 
 MATRIX = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
 IGNORED = r"/$|^__MACOSX/|(^|/)(\._[^/]*|\.DS_Store|Thumbs\.db|desktop\.ini)$"
+PARTS_MAX = 20
 SILENCE = bytes.fromhex("21 00 49 90 02 19 00 23 80")
 
 
@@ -835,7 +843,7 @@ def track_box(track: Track) -> tuple[bytes, int]:
     """Return a track's `trak`, and its end in milliseconds."""
     count, description = len(track.sizes) // 4, track.first.description
     if track.first.stream == VIDEO:
-        end = track.last.ticks // 48 + 500
+        end = (track.last.ticks - track.first.ticks) // 48 + 500
         number, volume, scale, handler, length = 1, 0, 1000, b"vide", end
         dimensions = description[48:50] + bytes(2) + description[50:52] + bytes(2)
         header, times = box("vmhd", 1, 0, 0), box("stts", 0, count, track.durations, 1, 500)
@@ -856,18 +864,36 @@ def track_box(track: Track) -> tuple[bytes, int]:
     return box("trak", head, media), end
 
 
-def compare_video(video: IO[bytes], streams: list[IO[bytes]]) -> None:
-    """Check that `video.mp4` is the file that the decrypted video and sound determine."""
-    fault = "video.mp4 is not the video of the proof"
+def exhibit_samples(streams: list[IO[bytes]]) -> Iterator[Sample]:
+    """Return the samples of `video.mp4`, in order."""
     starts = [decode_time(moof) for _, moof, _ in islice(fragments(streams[VIDEO], VIDEO), 1)]
     require(starts, "the proof has no video frame")
     starts += [decode_time(moof) // 48 for _, moof, _ in islice(fragments(streams[SOUND], SOUND), 1)]
     zero = min(starts)
     both = video_samples(streams[VIDEO], zero), sound_samples(streams[SOUND], zero)
+    return heapq.merge(*both, key=lambda sample: (sample.ticks, sample.stream))
+
+
+def stretches(samples: Iterator[Sample]) -> Iterator[Iterator[Sample]]:
+    """Split samples before each keyframe whose picture has another size."""
+    size = b""
+
+    def size_in_force(sample: Sample) -> bytes:
+        nonlocal size
+        if sample.is_key or not size:
+            size = sample.description[48:52]
+        return size
+
+    return (stretch for _, stretch in groupby(samples, size_in_force))
+
+
+def compare_video(video: IO[bytes], name: str, samples: Iterator[Sample]) -> None:
+    """Check that a file is the MP4 of these samples."""
+    fault = f"{name} is not the video of the proof"
     tracks: dict[int, Track] = {}
     start = video.read(48)
     position = len(start)
-    for sample in heapq.merge(*both, key=lambda sample: (sample.ticks, sample.stream)):
+    for sample in samples:
         require(video.read(len(sample.content)) == sample.content, fault)
         track = tracks.setdefault(sample.stream, Track(sample, sample))
         if sample.stream == VIDEO and track.sizes:
@@ -911,14 +937,37 @@ def is_enclosure(path: str) -> bool:
     return name == "facts.pdf" or bool(is_document and not is_like_own)
 
 
+def exhibit_version(exhibit: dict[str, Opener]) -> int:
+    """Return the version that an exhibit states, or 1 if the comparison will refuse its `lucid-exhibit` anyway."""
+    if "lucid-exhibit" not in exhibit:
+        return 1
+    with exhibit["lucid-exhibit"]() as member:
+        stated = member.read(16)
+    version = int(stated) if re.fullmatch(rb"[1-9][0-9]*\n", stated) else 1
+    if version > 2:
+        raise NotCheckedError(f"it is an exhibit of version {version}: use a newer checker")
+    return version
+
+
+def compare_videos(exhibit: dict[str, Opener], parts: list[str], streams: list[IO[bytes]]) -> None:
+    """Check `video.mp4` and the files that have one stretch of it each."""
+    with exhibit["video.mp4"]() as video:
+        compare_video(video, "video.mp4", exhibit_samples(streams))
+    for name, stretch in zip(parts, stretches(exhibit_samples(streams)), strict=False):
+        with exhibit[name]() as video:
+            compare_video(video, name, stretch)
+
+
 def compare_exhibit(exhibit: dict[str, Opener], bundle: Bundle, streams: list[IO[bytes]]) -> str:
     """Check every file of an exhibit against its proof, except for the two of prose. Return the video's SHA-256."""
-    expected = {"lucid-exhibit": b"1\n", **timestamp_files(bundle)}
-    names = sorted([*expected, "proof.tar", "video.mp4", "trail.jsonl", "trail.txt", "facts.html"])
+    version = exhibit_version(exhibit)
+    count = sum(1 for _ in islice(stretches(exhibit_samples(streams)), PARTS_MAX)) if version > 1 else 1
+    parts = [f"parts/video-{number:02}.mp4" for number in range(1, count + 1) if count > 1]
+    expected = {"lucid-exhibit": b"%d\n" % version, **timestamp_files(bundle)}
+    names = sorted([*expected, *parts, "proof.tar", "video.mp4", "trail.jsonl", "trail.txt", "facts.html"])
     odd = sorted({name for name in exhibit if not is_enclosure(name)} ^ {*names, "SHA256SUMS"})
     require(not odd, f"files were added to the exhibit or removed from it: {odd}")
-    with exhibit["video.mp4"]() as video:
-        compare_video(video, streams)
+    compare_videos(exhibit, parts, streams)
     with exhibit["trail.jsonl"]() as trail:
         streams[AUDIT].seek(0)
         for line in streams[AUDIT]:
@@ -952,6 +1001,7 @@ class Result:
     spans: list[list[tuple[int, int]]]
     video_sha256: str = ""
     enclosures: tuple[str, ...] = ()
+    loss: str = ""
 
 
 def unpack_page(page: bytes) -> bytes:
@@ -973,10 +1023,7 @@ def exhibit_files(members: list[tuple[str, Opener]]) -> dict[str, Opener]:
     has_signs = "facts.html" in files or {"trail.txt", "trail.jsonl"} <= files.keys()
     if "lucid-exhibit" not in files and not ("proof.tar" in files and has_signs):
         raise NotCheckedError("this is not an exhibit: unpack it if it is packed, and name the exhibit or proof in it")
-    if "lucid-exhibit" in files:
-        with files["lucid-exhibit"]() as member:
-            if (version := member.read(16)) != b"1\n" and re.fullmatch(rb"[1-9][0-9]*\n", version):
-                raise NotCheckedError(f"it is an exhibit of version {int(version)}: use a newer checker")
+    exhibit_version(files)
     require(len(files) == len(members), "a file is in the exhibit twice")
     require("proof.tar" in files, "the exhibit has no proof")
     return files
@@ -1007,7 +1054,7 @@ def unpack(source: IO[bytes] | Path, stack: ExitStack) -> tuple[IO[bytes], str, 
 
 
 def check_records(bundle: Bundle) -> list[Record]:
-    """Make checks 1 to 8, which need no secret. Return the recipients that have a passphrase."""
+    """Make checks 1 to 8 without the incidents. They need no secret. Return the recipients that have a passphrase."""
     check_layout(bundle)
     check_opening(bundle.opening)
     check_manifest(bundle)
@@ -1019,9 +1066,7 @@ def check_records(bundle: Bundle) -> list[Record]:
         check_chunk(bundle, chunk)
     if "deletion.cbor" in bundle.files:
         check_deletion(bundle)
-    recipients = check_handover(bundle) if "handover.cbor" in bundle.files else []
-    check_incidents(bundle)
-    return recipients
+    return check_handover(bundle) if "handover.cbor" in bundle.files else []
 
 
 def check_file(file: IO[bytes] | Path, ask_passphrase: Callable[[], str], streams: list[IO[bytes]]) -> Result:
@@ -1030,6 +1075,7 @@ def check_file(file: IO[bytes] | Path, ask_passphrase: Callable[[], str], stream
         proof, packaging, exhibit = unpack(file, stack)
         bundle = Bundle(proof)
         recipients = check_records(bundle)
+        loss = check_incidents(bundle, accepts_loss=exhibit_version(exhibit) > 1 and not bundle.is_excerpt)
         passphrase = ask_passphrase() if recipients and bundle.present else ""
         if not passphrase:
             if bundle.is_excerpt or exhibit:
@@ -1044,7 +1090,9 @@ def check_file(file: IO[bytes] | Path, ask_passphrase: Callable[[], str], stream
                 decrypt_stream(bundle, stream, secret, output)
         video_sha256 = compare_exhibit(exhibit, bundle, streams) if exhibit else ""
         enclosed = tuple(sorted(filter(is_enclosure, exhibit)))
-        return Result(bundle, packaging, is_decrypted=True, spans=spans, video_sha256=video_sha256, enclosures=enclosed)
+        return Result(
+            bundle, packaging, is_decrypted=True, spans=spans, video_sha256=video_sha256, enclosures=enclosed, loss=loss
+        )
 
 
 def contradicted_end(bundle: Bundle) -> int | None:
@@ -1052,6 +1100,19 @@ def contradicted_end(bundle: Bundle) -> int | None:
     is_compared = bundle.heads and bundle.manifest["closer"] == EPHEMERAL
     latest: int = bundle.heads[-1]["at"] if is_compared else bundle.opening["started"]
     return latest if bundle.manifest["ended"] < latest else None
+
+
+def count_gaps(gaps: list[Record]) -> int:
+    """Count the interruptions. One that leaves a gap in several streams counts once, and a wait for a guest never."""
+    count = 0
+    latest: dict[str, tuple[set[int], int]] = {}
+    for gap in sorted((gap for gap in gaps if gap["reason"] not in WAITS), key=lambda gap: gap["first"]):
+        cause = gap["reason"].partition("; ")[0]
+        streams, last = latest.get(cause, (set(), -1))
+        if gap["first"] > last or gap["stream"] in streams:
+            count, streams, last = count + 1, set(), -1
+        latest[cause] = streams | {gap["stream"]}, max(last, gap["last"])
+    return count
 
 
 def date(milliseconds: int) -> str:
@@ -1078,7 +1139,10 @@ def describe_records(bundle: Bundle) -> Iterator[str]:
     yield f"Session: {opening['session'].hex()}"
     yield f"Recorded: {date(opening['started'])} to {date(manifest['ended'])}, by the recorder's own clock"
     yield f"Ending: {'complete' if manifest['complete'] else 'INCOMPLETE'}, {manifest['reason']!r}"
-    yield f"Heads: {len(bundle.heads)}; gaps: {len(manifest['gaps'])}; guests: {len(manifest['participants'])}"
+    yield f"Length: {clock(max(manifest['ended'] - time_zero(bundle), 0))}, from the first picture or sound"
+    if waits := [gap["last"] - gap["first"] for gap in manifest["gaps"] if gap["reason"] in WAITS]:
+        yield f"Waited: {clock(max(waits))} for the first guest, with nothing captured"
+    yield f"Heads: {len(bundle.heads)}; gaps: {count_gaps(manifest['gaps'])}; guests: {len(manifest['participants'])}"
     yield f"Chunks: {len(bundle.chunks)} listed, {len(bundle.present)} in this file"
     if "deletion.cbor" in bundle.files:
         yield "Deleted: the signer states that the recording was deleted"
@@ -1098,7 +1162,7 @@ def describe_content(result: Result) -> Iterator[str]:
     else:
         yield "Not checked: the decrypted content, which takes a playable file and its passphrase"
     if result.packaging == "exhibit":
-        yield "Exhibit: video.mp4, trail.jsonl and the timestamps' files are those of the proof"
+        yield "Exhibit: video.mp4, any parts of it, trail.jsonl and the timestamps' files are those of the proof"
         yield f"SHA-256 of video.mp4: {result.video_sha256}"
         yield "Not checked: trail.txt and facts.html; read trail.jsonl instead, or use `lucid-node verify FILE`"
     if result.packaging == "page":
@@ -1148,6 +1212,9 @@ def main(argv: list[str] | None = None) -> int:
             if options.out is not None:
                 write_streams(result, streams, options.out)
         code, report = 0, [*describe_records(result.bundle), *describe_content(result)]
+        if result.loss:
+            code, report[0] = 1, "LOST DATA: the exhibit matches its proof, but a part of the recording is missing"
+            report.insert(1, f"  {result.loss}")
         if result.enclosures:
             code, report[0] = 1, f"PARTLY COVERED: {report[0]}, but NOT COVERED: {[*result.enclosures]}"
         if result.packaging == "exhibit":

@@ -11,16 +11,17 @@ accept those anywhere, whereas few players support a second sample entry. Source
 §5.3.3 (avcC).
 """
 
+import copy
 import heapq
 import itertools
 import struct
 import sys
 from array import array
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from pipeline.video.boxes import MATRIX, box
 from pipeline.video.clips import H264, cut_sound, cut_video
@@ -59,6 +60,17 @@ class Movie:
     parts: Iterator[bytes]
     begins_ms: int
     """The time of its start, counted like the streams' timestamps."""
+    stretches: "Sequence[MovieStretch]" = ()
+    """Its stretches of one picture size, if the size changes."""
+
+
+class MovieStretch(NamedTuple):
+    """The frames of a movie between two changes of the picture's size, with their sound."""
+
+    start_ms: int
+    size: tuple[int, int]
+    build: Callable[[], Iterator[bytes]]
+    """Returns the parts of an MP4 with these frames, unchanged."""
 
 
 class SeekableMovie:
@@ -138,7 +150,33 @@ def movie(
     Each stream is read once now, and again as the parts are consumed. Memory use is one part per stream plus about 30
     bytes per sample. Raises MalformedVideoError if a stream is not single-track fragmented MP4.
     """
-    return _stream_movie(*_lay_out(_tracks(takes, span, sharp), chapters))
+    tracks = _tracks(takes, span, sharp)
+    whole = _stream_movie(*_lay_out(tracks, chapters))
+    return replace(whole, stretches=_stretches(tracks, whole.begins_ms))
+
+
+def _stretches(tracks: "Sequence[_Track]", begins: int) -> list[MovieStretch]:
+    video = tracks[0]
+    samples = video.samples
+    if samples.handler != _VIDEO:
+        return []
+    sizes = {
+        segment.first: frame_size(segment.entry) for segment in samples.epochs if segment.first < len(samples.sizes)
+    }
+    firsts = [next(group) for _, group in itertools.groupby(sizes, sizes.get)]
+    if len(firsts) < 2:
+        return []
+    ticks = array("Q", itertools.accumulate(samples.durations, initial=samples.begins))
+    times = [video.ms(ticks[first]) for first in firsts]
+
+    def build(first: int, since: int, until: int) -> Iterator[bytes]:
+        cut = [video.cut(first, until), *(track.cut(track.first_from(since), until) for track in tracks[1:])]
+        return _mux_tracks([track for track in cut if track.samples.sizes])
+
+    return [
+        MovieStretch(since - begins, sizes[first], partial(build, first, since, until))
+        for first, since, until in zip(firsts, times, [*times[1:], sys.maxsize], strict=True)
+    ]
 
 
 def _stream_movie(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], lasts: int) -> Movie:
@@ -208,9 +246,14 @@ def _cut(samples: Samples, take: RecordedStream, span: tuple[int, int]) -> Recor
 
 
 def _mux(take: RecordedStream, samples: Samples) -> Iterator[bytes]:
-    """Build an MP4 of some samples, without reading the stream from its start if it is seekable."""
-    layout = _lay_out([_Track(samples, take)], ())
-    if take.piece is None:
+    """Build an MP4 of some samples."""
+    return _mux_tracks([_Track(samples, take)])
+
+
+def _mux_tracks(tracks: "list[_Track]") -> Iterator[bytes]:
+    """Build an MP4 of some tracks, without reading their streams from the start if they are seekable."""
+    layout = _lay_out(tracks, ())
+    if not all(track.is_seekable for track in tracks):
         return _stream_movie(*layout).parts
     part = SeekableMovie(*layout[:3])
     return part.read(0, part.size)
@@ -253,6 +296,26 @@ class _Track:
         for number, sets in self._sets.items():
             samples.sizes[number] += len(sets)
         del self.entries[1:]
+
+    @property
+    def is_seekable(self) -> bool:
+        """Whether its stream can be read at any offset."""
+        return self._take.piece is not None
+
+    def first_from(self, ms: int) -> int:
+        """Return the number of the first sample that starts at a time or later."""
+        samples = self.samples
+        starts = array("Q", itertools.accumulate(samples.durations[:-1], initial=samples.begins))
+        return bisect_left(starts, ms * samples.scale // MS)
+
+    def cut(self, first: int, until_ms: int) -> "_Track":
+        """Return a new track with the samples from number `first` on that start before a time."""
+        samples = copy.copy(self.samples)
+        samples.sizes = samples.sizes[:]
+        for number, sets in self._sets.items():
+            samples.sizes[number] -= len(sets)
+        samples.keep(first, until_ms)
+        return _Track(samples, self._take)
 
     def ms(self, ticks: int) -> int:
         """Convert a time in this track's ticks to ms."""

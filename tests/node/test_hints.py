@@ -36,10 +36,13 @@ PLACEHOLDERS: Final = {
 }
 COMPUTED_VALUES: Final = ("ab" * 32, "ab" * 20, TRON_ACCOUNT, "1")
 NOT_HINTS: Final = {
-    (
-        "pipeline/exhibits/facts.html",
-        'lucid-node verify EXHIBIT.zip$option --signer "FINGERPRINT" --require signer',
-    ): "a template, in which the reader fills in the fingerprint",
+    **{
+        (
+            f"pipeline/exhibits/{page}",
+            'lucid-node verify EXHIBIT.zip$option --signer "FINGERPRINT" --require signer',
+        ): "a template, in which the reader fills in the fingerprint"
+        for page in ("facts.html", "facts_v2.html")
+    },
     ("node/updates/systemd_units.py", "lucid-node update follow"): "says which command wrote a file",
     ("node/testbed/cli_runner.py", f"lucid-node {COMPUTED}"): "quotes a command that failed",
     ("pipeline/video/samples.py", "lucid-node extract"): "its options follow in the same sentence",

@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 BUSY_REASON: Final = re.compile("was still starting|was too busy|did not answer|did not take|answered for")
-_GAP_LINE: Final = re.compile(r"\s*[Gg]ap of [\d.]+ s in the \w+: (.*)")
+_GAP_LINE: Final = re.compile(r"\s*[Gg]ap of [\d.]+ s in the [\w, ]+: (.*)")
 
 
 def without_busy_gaps(output: str) -> str:

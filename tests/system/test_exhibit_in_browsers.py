@@ -7,7 +7,7 @@ import pytest
 
 from tests.browser import browser
 from tests.system.waiting import awaited
-from tests.vectors.make_exhibit import DIRECTORY
+from tests.vectors.make_exhibit import DIRECTORY, DIRECTORY_V2
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 STATE = "['currentSrc', 'currentTime', 'seeking', 'readyState', 'videoWidth'].map(name => movie[name])"
@@ -36,4 +36,13 @@ async def test_video_plays_and_facts_fit_one_page(kind, tmp_path):
             await until(page, "movie.ended && (movie.mozHasAudio || movie.webkitAudioDecodedByteCount > 0)")
             if kind == "chromium":  # Firefox compresses the number of pages
                 await page.show(tmp_path / name / "facts.html")
+                assert re.findall(rb"/Count (\d+)", await page.print())[0] == b"1"
+        for name in ("session", "excerpt"):
+            shutil.unpack_archive(DIRECTORY_V2 / f"{name}.zip", folder := tmp_path / f"{name}-v2")
+            (folder / "play.html").write_text('<video id="movie" src="parts/video-02.mp4" muted></video>')
+            await page.show(folder / "play.html")
+            await page.run("movie.playbackRate = 8; movie.play()")
+            await until(page, "movie.ended && movie.videoWidth == 192")
+            if kind == "chromium":
+                await page.show(folder / "facts.html")
                 assert re.findall(rb"/Count (\d+)", await page.print())[0] == b"1"

@@ -1,9 +1,10 @@
-"""Creates `exhibit_v1/` unless it exists: `python -m tests.vectors.make_exhibit`."""
+"""Creates `exhibit_v1/` and `exhibit_v2/` unless they exist: `python -m tests.vectors.make_exhibit`."""
 
 import zipfile
 from pathlib import Path
 
 from consensus.records import pack
+from consensus.signing import KeyPair
 from node.proofs.excerpt_plan import plan_excerpt
 from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.exhibits import excerpt_content, session_content
@@ -20,12 +21,15 @@ from pipeline.proofs.timestamps import RecordKind, Timestamp, Timestamps
 from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
 from tests.node.proofs.long_recordings import ORIGIN, opened, record_desktop
+from tests.node.web.trail_sentences import SENTENCES
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.sessions import archived, keys, retold
 
 DIRECTORY = Path(__file__).with_name("exhibit_v1")
+DIRECTORY_V2 = Path(__file__).with_name("exhibit_v2")
 PHRASE = b"correct horse battery staple"
 CHEAP = (1, 8192)
+GUEST = KeyPair.from_seed(b"\7" * 32)
 
 
 def events():
@@ -48,20 +52,36 @@ def events():
     return [(2000, b"".join(lines)), *chat]
 
 
-def write(name, content, records, proof):
-    with zipfile.ZipFile(DIRECTORY / name, "x") as archive:
-        for path, parts in Exhibit(content, stamped_records(records), lambda _done: None).files([proof]):
+def write(file, content, records, proof, version):
+    with zipfile.ZipFile(file, "x") as archive:
+        for path, parts in Exhibit(content, stamped_records(records), lambda _done: None, version).files([proof]):
             archive.writestr(zipfile.ZipInfo(path), b"".join(parts), zipfile.ZIP_DEFLATED)
 
 
-def main():
-    made = record_desktop(seconds=50, key_s=10, chunk_s=35, resize_s=15, pause_s=(33, 36), events=events())
+def visit_events():
+    """Return a visit's events: each sentence of the player, two bursts of typing, and the lines of version 1."""
+    lines = [line(kind, ORIGIN + 4000, **fields) for kind, fields, _ in SENTENCES]
+    typing = [
+        (at, line("key", ORIGIN + at, n={"char": 2}, m={}, w=500, **origin))
+        for start, origin in ((20_100, {"node": GUEST.public.hex()}), (25_100, {"sent_through_lucid": False}))
+        for at in range(start, start + 4000, 500)
+    ]
+    name = line("name", ORIGIN + 4000, node=GUEST.public.hex(), name="Bob")
+    return [(4000, name + b"".join(lines) + events()[0][1]), *typing]
+
+
+def main(directory, version):
+    if version == 1:
+        made = record_desktop(seconds=50, key_s=10, chunk_s=35, resize_s=15, pause_s=(33, 36), events=events())
+    else:
+        changes = {"resizes_s": (15, 40), "pause_s": (33, 36), "wait_s": 3}
+        made = record_desktop(seconds=50, key_s=10, chunk_s=35, events=visit_events(), guest=GUEST, **changes)
     session, network = made.opening.session, made.opening.network
     root = certify("Root", None, CA)
     authority = certify("TSA", root, TIME_STAMPING)
-    DIRECTORY.mkdir()
-    (DIRECTORY / "root.pem").write_bytes(root.pem)
-    (DIRECTORY / "passphrase").write_bytes(PHRASE + b"\n")
+    directory.mkdir()
+    (directory / "root.pem").write_bytes(root.pem)
+    (directory / "passphrase").write_bytes(PHRASE + b"\n")
 
     head = Timestamp(RecordKind.HEAD, 0, stamp(authority, pack(sign(made.heads[0], made.terms.ephemeral, network))))
     closing = Timestamp(RecordKind.MANIFEST, 0, stamp(authority, made.signed_manifest()))
@@ -73,13 +93,14 @@ def main():
     }
     proof = archived(files | {chunk_name(chunk): made.read(chunk) for chunk in made.chunks})
     records = verify_bundle(memoryview(proof))
-    write("session.zip", session_content(records, made.read, made.terms.secret), records, proof)
+    write(directory / "session.zip", session_content(records, made.read, made.terms.secret), records, proof, version)
 
     crashed = retold(made, ended=made.manifest.ended, complete=False, closer=Closer.IDENTITY, reason="it <died>")
     recording = opened(crashed)
+    wait = 3000 if version > 1 else 0  # positions count from the first picture
     narrow, wide = (
         plan_excerpt(recording, crashed.manifest, ExcerptSelection(include=spans)).ranges
-        for spans in (((9_000, 21_000), (29_000, 41_000)), ((0, 41_000),))
+        for spans in (((9_000 - wait, 21_000 - wait), (29_000 - wait, 41_000 - wait)), ((0, 41_000),))
     )
     ranges = {**narrow, Stream.SOUND: wide[Stream.SOUND], Stream.AUDIT: wide[Stream.AUDIT]}  # the sound starts first
     secret = bytes(range(32))
@@ -87,8 +108,10 @@ def main():
     arguments = archived(crashed.records()), ranges, keys(made.terms), recording.decrypt_chunk
     proof = b"".join(write_excerpt(*arguments, lambda _secret: recipients, lambda _size: secret))
     sealed = read_excerpt(memoryview(proof))
-    write("excerpt.zip", excerpt_content(open_excerpt(sealed, secret)), sealed.records, proof)
+    write(directory / "excerpt.zip", excerpt_content(open_excerpt(sealed, secret)), sealed.records, proof, version)
 
 
-if __name__ == "__main__" and not DIRECTORY.exists():
-    main()
+if __name__ == "__main__":
+    for number, folder in enumerate((DIRECTORY, DIRECTORY_V2), 1):
+        if not folder.exists():
+            main(folder, number)

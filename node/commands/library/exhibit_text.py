@@ -25,6 +25,15 @@ def print_not_covered(exhibit: "ExhibitVerdict", console: Console) -> None:
         f"PARTLY COVERED: the exhibit's own files match its proof, but NOT COVERED: {names}.",
         "  The signer and the times were not checked. For the full verdict, verify the exhibit without those files.",
     )
+    if exhibit.lost:
+        print_loss(exhibit, console)
+
+
+def print_loss(exhibit: "ExhibitVerdict", console: Console) -> None:
+    """State that an exhibit's recording lost bytes before it was sealed."""
+    console.say(
+        "LOST DATA: this exhibit matches its proof, but a part of the recording is missing.", f"  {exhibit.lost}"
+    )
 
 
 def print_match(exhibit: "ExhibitVerdict", console: Console) -> None:

@@ -14,10 +14,11 @@ from node.commands.storage.restore import fetch_session
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.proofs.exhibit_input import names_exhibit
-from node.proofs.extract import ExtractRequest, ExtractResult, extract
+from node.proofs.extract import ExtractedFile, ExtractRequest, ExtractResult, extract
 from node.proofs.inputs import check_bundle_exists
 from node.text import value_parsers
 from node.text.console import Console, clock, format_count, size
+from pipeline.exhibits.names import PARTS_MAX
 from pipeline.stream import Stream
 from pipeline.video.sharp import TileReport
 
@@ -66,6 +67,7 @@ def run_extract(args: argparse.Namespace, home: Home, console: Console) -> int:
         sharp=args.sharp,
         index=args.index,
         raw=args.raw,
+        split=args.split,
         excerpt=args.excerpt,
         passphrase_file=args.passphrase_file,
     )
@@ -95,6 +97,8 @@ def run_extract(args: argparse.Namespace, home: Home, console: Console) -> int:
         "tiles": result.file.has_tiles,
         "ended_early": result.early_end,
     }
+    if request.split:
+        fields["parts"] = [part._asdict() for part in result.file.parts]
     if result.excerpt is not None:
         fields["excerpt"] = result.excerpt.to_json()
     if result.tiles is not None:
@@ -116,6 +120,7 @@ def _print_result(request: ExtractRequest, result: ExtractResult, out: str, cons
         console.say(f"Extracted session {result.session.hex()} to {out}, {written}.")
     if result.file.is_mp4 or request.stream is Stream.AUDIT:
         warn_if_misnamed(console, out, "an MP4 file" if result.file.is_mp4 else "JSON Lines text")
+    _print_stretches(request, result.file, console)
     if result.early_end is not None and request.until_s is None:
         console.warn(f"the recording ended early, so this file has only the part until then: {result.early_end}")
     for warning in result.warnings:
@@ -124,6 +129,19 @@ def _print_result(request: ExtractRequest, result: ExtractResult, out: str, cons
         console.say(
             f"The video is {clock(result.recorded_ms / 1000)} long and has no index: "
             "add --index so that players can seek quickly."
+        )
+
+
+def _print_stretches(request: ExtractRequest, file: ExtractedFile, console: Console) -> None:
+    for part in file.parts:
+        console.say(f"  {part.name}: from {clock(part.start_ms / 1000)}, {part.width} by {part.height} pixels")
+    if not request.split and file.stretches > 1:
+        console.say("The picture changes its size, at which some players stop: add --split for a file of each size.")
+    elif request.split and not file.parts:
+        console.say("The picture has one size, so there are no further files.")
+    elif request.split and file.stretches > len(file.parts):
+        console.warn(
+            f"only the first {len(file.parts)} of {file.stretches} stretches have a file: use --from for the later ones"
         )
 
 
@@ -141,6 +159,8 @@ def define_extract(parser: CommandParser) -> None:
         "`--sharp` draws in the lossless tiles that keep small coloured text legible, and re-encodes every frame as "
         "H.264 4:4:4, which not every player opens. It also compares the tiles with the video under them. If they "
         "disagree, the file is still written, the times are listed, and the exit code is 1.",
+        "Some players, such as QuickTime, may stop where the picture changes its size. `--split` adds a file for each "
+        f"of the first {PARTS_MAX} stretches of one size, such as video-01.mp4, without encoding them again.",
         examples=[
             "lucid-node extract last --out video.mp4",
             "lucid-node extract last --sharp --out sharp.mp4",
@@ -170,6 +190,9 @@ def define_extract(parser: CommandParser) -> None:
     parser.add_argument("--to", metavar="TIME", dest="until", type=value_parsers.duration, help="end at this position")
     parser.add_argument(
         "--sharp", action="store_true", help="re-encode the video so that small coloured text is legible (slower)"
+    )
+    parser.add_argument(
+        "--split", action="store_true", help="if the picture changes its size, also write a file for each stretch"
     )
     form = parser.add_mutually_exclusive_group()
     form.add_argument(

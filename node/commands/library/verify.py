@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, get_args
 
 from node.commands.library.bundle_files import page_lines, progress_lines
 from node.commands.library.excerpt_text import print_coverage
-from node.commands.library.exhibit_text import print_match, print_not_compared, print_not_covered
+from node.commands.library.exhibit_text import print_loss, print_match, print_not_compared, print_not_covered
 from node.commands.library.finality_text import describe_trust, plain_statement
 from node.commands.library.visit_files import headline, print_visit_verdict
 from node.commands.options import CommandParser, not_logged
@@ -31,8 +31,9 @@ from node.sessions.export.proof_page import empty_page
 from node.sessions.export.verification import VerificationResult
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sharing.policies.policy import describe_policy
-from node.text.console import Console, format_count, format_time, shell_word, size
+from node.text.console import Console, clock, format_count, format_time, shell_word, size
 from pipeline.proofs.bundle import CHUNK_MISSING
+from pipeline.proofs.extent import joined_gaps, recorded_ms, waited_ms
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE
 from pipeline.proofs.times import CLOCK_TOLERANCE_S, TimeVerdict
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 
     from consensus.ids import NodeId
     from node.chain.evidence import AnchoredAt, AnchorVerdict
+    from node.proofs.exhibit_check import ExhibitVerdict
     from node.sharing.view_receipts import ViewCount
 
 _CONTAINERS: Final = {"zip": "a ZIP file", "gzip": "a gzip file", "tar": "another tar archive", "page": "a web page"}
@@ -139,6 +141,8 @@ def _print_file_verdict(request: VerifyRequest, result: VerifyResult, packaging:
         print_not_compared(packaging.file, result.exhibit, console)
     elif result.exhibit is not None and result.exhibit.not_covered:
         print_not_covered(result.exhibit, console)
+    elif result.exhibit is not None and result.exhibit.lost:
+        _print_loss(request, result, result.exhibit, console)
     elif packaging.problem == EMPTY_PAGE:
         console.say(f"Nothing to verify in {packaging.file}: {packaging.problem}.")
     elif packaging.problem is not None:
@@ -152,6 +156,23 @@ def _print_file_verdict(request: VerifyRequest, result: VerifyResult, packaging:
         _print_packaging(request.name, packaging, console)
     if not result.valid:
         _print_page(result, console)
+
+
+def _print_loss(request: VerifyRequest, result: VerifyResult, exhibit: "ExhibitVerdict", console: Console) -> None:
+    """Print the verdict on an exhibit that matches a proof whose only faults are bytes lost before sealing."""
+    checks = result.checks
+    print_loss(exhibit, console)
+    print_match(exhibit, console)
+    if request.signer is None:
+        console.say("The signer is not confirmed: add --signer with the fingerprint that you expect.")
+    elif request.trusts(checks.to_json()["signer"]):
+        console.say("It is signed by the key that you trust.")
+    else:
+        console.say("WRONG SIGNER: it is signed by another key than the one that you trust.")
+    _print_session(checks, console)
+    _print_anchors(checks.anchored, console)
+    _print_timestamps(checks.timestamps, console)
+    _print_times(checks.times, console)
 
 
 def _print_page(result: VerifyResult, console: Console) -> None:
@@ -310,6 +331,8 @@ def _print_session(checks: VerificationResult, console: Console) -> None:
     console.say(
         f"  time     {format_time(opening.started)} to {format_time(manifest.ended)}, by the recorder's own clock"
     )
+    length = recorded_ms(opening, verdict.chunks, manifest.ended)
+    console.say(f"  length   {clock(length / 1000)}")
     if checks.excerpt is not None:
         print_coverage(checks.excerpt, console)
     else:
@@ -324,8 +347,12 @@ def _print_session(checks: VerificationResult, console: Console) -> None:
         )
     if not manifest.complete:
         console.say(f"  ended early: {manifest.reason}")
-    for gap in manifest.gaps:
-        console.say(f"  gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
+    if waited := waited_ms(manifest.gaps):
+        console.say(f"  waited   {clock(waited / 1000)} for the first guest, and captured nothing in that time")
+    for gap in joined_gaps(manifest.gaps):
+        *others, last = (stream.name.lower() for stream in gap.streams)
+        streams = f"{', '.join(others)} and {last}" if others else last
+        console.say(f"  gap of {(gap.last - gap.first) / 1000:.1f} s in the {streams}: {gap.reason}")
     for incident in event_incidents(manifest):
         if not incident.damaging and incident.what != manifest.reason:
             console.say(f"  noted: {incident.what}")

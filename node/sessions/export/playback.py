@@ -10,7 +10,9 @@ from typing import Final
 
 from consensus.ids import Millis
 from consensus.records import unpack
+from node.exits import UnavailableError
 from node.text.console import clock
+from pipeline.proofs.extent import is_wait, waited_ms
 from pipeline.proofs.manifest import Chunk, GapNote, Head, Opening, Signed
 from pipeline.sealing.restore import DamagedChunkError, Repair, read_chunk, stream_bytes
 from pipeline.sealing.seal import SessionKeys
@@ -21,6 +23,12 @@ from pipeline.video.sharp import SharpExport
 
 CACHED_CHUNKS_MAX: Final = 4
 """The number of decrypted chunks that are cached in memory, of up to 16 MB each."""
+
+
+def check_has_picture(gaps: Sequence[GapNote], chunks: Sequence[Chunk]) -> None:
+    """Raise UnavailableError if a session has only waited for its first guest."""
+    if waited_ms(gaps) and not any(chunk.plain for chunk in chunks if chunk.stream is Stream.VIDEO):
+        raise UnavailableError("this session has no video: it ended while it was waiting for its first guest")
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +73,8 @@ class Recording:
         """
         zero = self.zero(stream)
         marks = [(0, "recording")]
-        for gap in sorted((gap for gap in self.gaps if gap.stream is stream), key=lambda gap: gap.first):
+        gaps = (gap for gap in self.gaps if gap.stream is stream and not is_wait(gap))
+        for gap in sorted(gaps, key=lambda gap: gap.first):
             length = f"for {clock(max(0, gap.last - gap.first) / 1000)}" if lengths else "recorded"
             lost = f"nothing {length}: {gap.reason}"
             marks += [(gap.first - zero, lost), (gap.last - zero, "recording")]

@@ -23,7 +23,7 @@ from node.control.client import ask
 from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.sessions.deletions.queries import deletion_of
-from node.sessions.export.playback import Recording
+from node.sessions.export.playback import Recording, check_has_picture
 from node.sessions.keys.key_calls import SESSION_KEY, SessionKeyArguments
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading, records_of, resolve_session
@@ -33,6 +33,7 @@ from node.sessions.storage.tiers import chunks_of
 from node.web.playback.excerpt_preview import ExcerptPreview
 from node.web.playback.timeline import Span, VideoPeriod, idle_spans, screen_changes
 from node.web.playback.trail import AuditTrail
+from pipeline.proofs.extent import is_wait, recorded_ms
 from pipeline.proofs.manifest import GapNote, first_frame_time
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
@@ -133,14 +134,12 @@ class PlayableRecording:
     def _measure(self) -> VideoPeriod:
         """Take the length from the records, except after `record --input`, where they tell how long reading took."""
         recording = self.recording
-        played = [chunk for chunk in recording.chunks if chunk.stream is not Stream.AUDIT]
         origin = first_frame_time(recording.opening, recording.chunks)
-        if Stream.AUDIT in recording.opening.streams:
-            lasts = max([*(chunk.last for chunk in played), *(gap.last for gap in self.gaps())]) - origin
-            lasts = max(lasts, (recording.ended or origin) - origin)
-        else:
-            lasts = self.movie().duration_ms
-        return VideoPeriod(origin, max(1, lasts) / MS)
+        if Stream.AUDIT not in recording.opening.streams:
+            return VideoPeriod(origin, max(1, self.movie().duration_ms) / MS)
+        played = [chunk.last for chunk in recording.chunks if chunk.stream is not Stream.AUDIT]
+        ended = recording.ended or max([*played, *(gap.last for gap in self.gaps())])
+        return VideoPeriod(origin, max(1, recorded_ms(recording.opening, recording.chunks, ended)) / MS)
 
     def movie(self) -> SeekableMovie:
         """Return the seekable video. Blocks for about a second for hours of recording; raises CheckFailedError."""
@@ -161,8 +160,8 @@ class PlayableRecording:
             raise CheckFailedError(f"this recording cannot be played: {error}") from error
 
     def gaps(self) -> list[GapNote]:
-        """Return the gaps in the video stream."""
-        return [gap for gap in self.recording.gaps if gap.stream is self.video]
+        """Return the gaps in the video stream. The wait for the first guest precedes the video."""
+        return [gap for gap in self.recording.gaps if gap.stream is self.video and not is_wait(gap)]
 
     def trail(self) -> AuditTrail:
         """Return the audit trail. Blocks. A damaged one is read again each time, since it may have been repaired."""
@@ -247,7 +246,9 @@ class Recordings:
             chunks = tuple(chunk for chunk in chunks if chunk.index < counts.get(chunk.stream, 0))
             gaps = tuple(gap for row in rows for gap in row.gaps)
             ended = None
-        if not any(chunk.stream is opening.streams[0] for chunk in chunks):
+        if ended is not None:
+            check_has_picture(gaps, chunks)
+        if not any(chunk.stream is opening.streams[0] and (chunk.plain or ended is not None) for chunk in chunks):
             raise UnavailableError(
                 "no chunk of this session is sealed yet: try again in five minutes", ErrorId.SESSION_NOT_SEALED
             )

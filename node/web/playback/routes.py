@@ -22,6 +22,7 @@ from node.web.playback.trail import Topic, TrailFilter
 from node.web.rendering import localizer_of, page
 from node.web.request_log import logs, viewed_session
 from node.web.streaming import StreamedBody
+from pipeline.proofs.extent import joined_gaps, waited_ms
 from pipeline.video.playback import SeekableMovie
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
@@ -113,7 +114,9 @@ async def player_values(
     values |= await trio.to_thread.run_sync(_timeline_values, watched, localizer)
     values |= await ask(BOOKMARKS, SessionArguments(session=watched.session))
     values["marked"] = marked_spans(request.query_params)
-    gaps = watched.gaps()
+    gaps = joined_gaps(watched.recording.gaps)
+    values["gap_title"] = Sentences(localizer, lambda _node, _at: "", {}).gap_title
+    values["waited"] = waited_ms(watched.recording.gaps)
     sealed = max(chunk.last for chunk in watched.recording.chunks) if watched.part else None
     return values | {"part": watched.part, "sealed": sealed, "gaps": gaps[:GAPS_SHOWN], "gap_count": len(gaps)}
 

@@ -6,7 +6,9 @@ from typing import Any, Final
 
 from node.text.ordinary_text import is_ordinary_line
 from node.web.pages.i18n import Localizer
+from pipeline.proofs.extent import JoinedGap
 from pipeline.proofs.rights import Right
+from pipeline.proofs.wording import AWAITING_GUEST
 
 Event = Mapping[str, Any]
 INPUT: Final = "key+button"
@@ -92,6 +94,10 @@ class Sentences:
     def guest(self, node: str, at: int) -> str:
         """Return what to call a guest at a time."""
         return printable(self._name_of(node, at)) or self._numbered(node)
+
+    def gap_title(self, gap: JoinedGap) -> str:
+        """Return what is missing in a gap, and for how long. The first of its streams stands for the others."""
+        return self._gap({"t": gap.first, "until": gap.last, "stream": gap.streams[0].name.lower()})
 
     def _numbered(self, node: str) -> str:
         return self._("Guest {number}", number=self._numbers[node]) if node in self._numbers else self._("A guest")
@@ -179,6 +185,8 @@ class Sentences:
         # Signed audit trails have only this text.
         if event.get("reason") == "paused by its owner":
             return self._("The owner paused the recording")
+        if event.get("reason") == AWAITING_GUEST:
+            return self._("Nothing is captured until the first guest is admitted")
         return _because(self._("Recording was paused"), event)
 
     def _gap(self, event: Event) -> str:

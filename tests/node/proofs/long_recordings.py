@@ -24,7 +24,8 @@ from node.sessions.open_home import open_store
 from node.store.chunks.files import ChunkFiles
 from node.text.console import clock
 from node.wallet.passphrases import unlock
-from pipeline.proofs.manifest import Participant, Role, consent, sign
+from pipeline.proofs.manifest import Closer, Incident, Participant, Role, consent, sign
+from pipeline.proofs.wording import AWAITING_GUEST
 from pipeline.sealing.chunk import Bounds
 from pipeline.sources import sound
 from pipeline.sources.activity.audit_buffer import line
@@ -55,11 +56,11 @@ def _fragment(data: bytes, first: int, last: int) -> Fragment:
 
 
 def _video(
-    rng: random.Random, positions: Sequence[int], key_s: int, resize_s: int | None, large_frames: Sequence[int]
+    rng: random.Random, positions: Sequence[int], key_s: int, resizes_s: Sequence[int], large_frames: Sequence[int]
 ) -> Iterator[Fragment]:
     size = None
     for number, at in enumerate(positions, 1):
-        wanted = (160, 96) if resize_s is None or at < 1000 * resize_s else (192, 112)
+        wanted = (192, 112) if sum(at >= 1000 * second for second in resizes_s) % 2 else (160, 96)
         if wanted != size:
             size, cast = wanted, Screencast(*wanted, at=FIRST_FRAME_MS + at)
         picture = Image.new("RGBA", size, "white")
@@ -74,9 +75,9 @@ def _video(
         yield _fragment(header + boxes.frame(number, FIRST_FRAME_MS + at, units, key=is_key), at, at)
 
 
-def _sound(seconds: int) -> Iterator[Fragment]:
+def _sound(seconds: int, wait_s: int = 0) -> Iterator[Fragment]:
     step = _SOUND_FRAMES * sound.SAMPLES
-    for number, start in enumerate(range(0, seconds * sound.RATE - step, step), 1):
+    for number, start in enumerate(range(wait_s * sound.RATE, seconds * sound.RATE - step, step), 1):
         *times, end = (sample * 1000 // sound.RATE for sample in range(start, start + step + 1, sound.SAMPLES))
         texts = [marker(Stream.SOUND, at) for at in times]
         frames = [bytes((0x81, len(text))) + text + _SILENCE for text in texts]  # an AAC data stream element
@@ -113,11 +114,15 @@ def record_desktop(
     events: Sequence[tuple[int, bytes]] = (),
     cut_points: bool = True,
     guest: KeyPair | None = None,
+    wait_s: int = 0,
+    resizes_s: Sequence[int] = (),
+    is_stored: bool = True,
 ) -> Made:
     """Record a clock, and store the session in `home`, whose keys must be unencrypted. Call it outside trio.
 
     `events` are further audit lines, each with the position in ms at which it is written.
     `large_frames` are the positions in ms of frames that take more than 20 kB.
+    Nothing is captured for `wait_s`, while the session waits for a guest. The size changes at each of `resizes_s`.
     """
     rng = random.Random(seed)
     params = terms(f"desktop {seed}", streams=tuple(Stream), bounds=Bounds(*chunk_bytes, 1000 * chunk_s))
@@ -128,12 +133,16 @@ def record_desktop(
         params = replace(params, opening=opening, identity=secrets.identity, secret=secret)
     paused = range(*(1000 * second for second in pause_s or (0, 0)))
     gaps = [Gap(Millis(ORIGIN + paused.start), Millis(ORIGIN + paused.stop), "the screen was locked")] * bool(paused)
+    if wait_s:
+        gaps.append(Gap(Millis(STARTED), Millis(ORIGIN + 1000 * wait_s), AWAITING_GUEST))
+    positions = [at for at in range(1000 * wait_s, 1000 * seconds, 500) if at not in paused]
     streams = {
-        Stream.VIDEO: _video(
-            rng, [at for at in range(0, 1000 * seconds, 500) if at not in paused], key_s, resize_s, large_frames
-        ),
-        Stream.AUDIT: [*_trail(rng, seconds), *(_fragment(text, at, at) for at, text in events)],
-        Stream.SOUND: _sound(seconds),
+        Stream.VIDEO: _video(rng, positions, key_s, resizes_s if resize_s is None else [resize_s], large_frames),
+        Stream.AUDIT: [
+            *(fragment for fragment in _trail(rng, seconds) if fragment.first >= ORIGIN + 1000 * wait_s),
+            *(_fragment(text, at, at) for at, text in events),
+        ],
+        Stream.SOUND: _sound(seconds, wait_s),
     }
     sources = {
         stream: partial(_send, [*gaps, *(each for each in fragments if each.last - ORIGIN not in paused)], seconds)
@@ -150,8 +159,18 @@ def record_desktop(
         made = retold(
             made, ended=made.manifest.ended, participants=(Participant(Role.CLIENT, guest.public, signature),)
         )
-    if home is not None:
+    if home is not None and is_stored:
         trio.run(_store, home, made)
+    return made
+
+
+def record_damaged(home: Home, damage: str) -> Made:
+    """Store a short session whose recovery has signed an incident."""
+    made = record_desktop(seconds=5, home=home, is_stored=False)
+    incident = Incident(Millis(STARTED), True, damage)
+    ending = {"ended": made.manifest.ended, "complete": False, "closer": Closer.IDENTITY, "reason": "it died"}
+    made = retold(made, incidents=(incident,), **ending)
+    trio.run(_store, home, made)
     return made
 
 

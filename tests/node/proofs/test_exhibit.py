@@ -12,6 +12,7 @@ import sys
 import zipfile
 import zlib
 from dataclasses import replace
+from io import BytesIO
 from pathlib import Path
 
 import av
@@ -22,19 +23,21 @@ from node import api
 from node.cli import main
 from node.exits import UsageError
 from node.wallet.passphrases import unlock
+from node.web.playback.recordings import PlayableRecording
 from pipeline.proofs import lucid_check
 from pipeline.sources import sound
 from pipeline.stream import Stream
 from pipeline.video import boxes
 from tests.node.command_line import home, passphrase, recorded, typed
-from tests.node.proofs.long_recordings import _store, markers, record_desktop
+from tests.node.proofs.long_recordings import _store, markers, opened, record_damaged, record_desktop
 from tests.pipeline.excerpts import HEADERS
 from tests.pipeline.sessions import STARTED, retold, seal, terms
-from tests.vectors.make_exhibit import DIRECTORY
+from tests.vectors.make_exhibit import DIRECTORY, DIRECTORY_V2
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 SESSION, EXCERPT, PHRASE = DIRECTORY / "session.zip", DIRECTORY / "excerpt.zip", str(DIRECTORY / "passphrase")
+SESSION_V2, EXCERPT_V2 = DIRECTORY_V2 / "session.zip", DIRECTORY_V2 / "excerpt.zip"
 MATCH = "The video, the trail and the page of facts are those of the proof"
 
 
@@ -87,8 +90,10 @@ def frames(name):
     [
         (SESSION, "b00c33d14e44c1866ad3e846f3a0164f4f2f9599946b3568c4e4ccb5b4346462"),
         (EXCERPT, "6b3acad65b9f35a29bae1884a9f9aec71ac24981808d874ba61a493c478f28f9"),
+        (SESSION_V2, "87147e84771801751ab2dd49a33d80b6bd7e703ad2b0fb102afc31ff87648ebc"),
+        (EXCERPT_V2, "654c91783bd32ce97393b652f34e32fa2514073c44a6a851b59c500f676b38b8"),
     ],
-    ids=["session", "excerpt"],
+    ids=["session", "excerpt", "session-v2", "excerpt-v2"],
 )
 def test_golden_exhibits_follow_from_their_proofs(vector, digest):
     result = verified(vector)
@@ -192,7 +197,7 @@ def test_what_was_not_compared_gets_no_verdict(capsys):
         ((EXCERPT, "--excerpt"), "NOT CHECKED: the video, the trail and the page of facts in"),
         ((EXCERPT, *key), "NOT ACCEPTED: Excerpt."),
         ((damaged, *key), "NOT CHECKED: damaged.zip cannot be unpacked"),
-        ((zipped(files | {"lucid-exhibit": b"2\n"}), *key), "NOT CHECKED: changed.zip cannot be unpacked: it is an ex"),
+        ((zipped(files | {"lucid-exhibit": b"3\n"}), *key), "NOT CHECKED: changed.zip cannot be unpacked: it is an ex"),
     ):
         assert main(["--home", "none", "verify", *map(str, words)]) == 1
         printed = capsys.readouterr().out
@@ -252,8 +257,147 @@ def test_export_writes_a_session_or_an_excerpt(home, typed, capsys):
     for stream in Stream:
         assert all(10_000 <= at < 30_000 for at in markers(stream, Path("part.zip").read_bytes()))
     assert markers(Stream.VIDEO, files["video.mp4"]) == {*range(10_000, 30_000, 500)}
-    for side in (b"Before", b"After"):
-        assert b"<b>%s the video, for 0:00:10</b>: not in this excerpt: WITHHELD" % side in files["facts.html"]
+    for side in (b"Before the video", b"From 0:00:20"):
+        assert b"<b>%s</b>: No picture for 0:00:10: not in this excerpt: WITHHELD" % side in files["facts.html"]
+
+
+def packets(data, kind):
+    with av.open(BytesIO(data)) as video:
+        return [bytes(packet) for packet in video.demux(**{kind: 0}) if packet.size]
+
+
+def declared_and_real_sizes(data):
+    with av.open(BytesIO(data)) as video:
+        real = {(frame.width, frame.height) for frame in video.decode(video=0)}
+    return {struct.unpack_from(">HH", data, data.index(b"avc1", data.index(b"stsd")) + 28)}, real
+
+
+def test_each_stretch_is_a_file_of_one_size_with_the_same_frames():
+    files = files_of(SESSION_V2)
+    parts = [files[f"parts/video-0{number}.mp4"] for number in (1, 2, 3)]
+    assert [declared_and_real_sizes(part) for part in parts] == [
+        ({size}, {size}) for size in ((160, 96), (192, 112), (160, 96))
+    ]
+    for kind in ("video", "audio"):
+        assert [packet for part in parts for packet in packets(part, kind)] == packets(files["video.mp4"], kind)
+    assert frames(BytesIO(parts[2])) == [(half / 2, 160) for half in range(20)]
+    assert "video-02.mp4 from 0:00:12 (192 by 112); video-03.mp4 from 0:00:37" in files["facts.html"].decode()
+
+
+def test_a_changed_missing_or_added_part_is_refused(capsys):
+    files, second = files_of(SESSION_V2), "parts/video-02.mp4"
+    for changed, fault in (
+        (files | {second: files["parts/video-03.mp4"]}, second),
+        ({name: data for name, data in files.items() if name != second}, second),
+        (files | {"parts/video-04.mp4": files[second]}, "'parts/video-04.mp4'"),
+        (files_of(SESSION) | {second: files[second]}, repr(second)),
+    ):
+        assert fault in faulty_files(zipped(with_new_sums(changed)))
+        assert lucid_check.main(["changed.zip", "--passphrase-file", PHRASE]) == 1
+        assert fault in capsys.readouterr().out
+
+
+def exported(home, *options):
+    """Export the last session as exhibit.zip, and return the exit code."""
+    words = ["export", "last", "--exhibit", "--playable-passphrase-file", PHRASE, "--out", "exhibit.zip", *options]
+    return main(["--home", str(home), *words])
+
+
+def verdicts(capsys):
+    """Return the exit code and the output of both commands for exhibit.zip."""
+    capsys.readouterr()
+    words = ["exhibit.zip", "--passphrase-file", PHRASE]
+    checks = ((main, ["--home", "none", "verify"]), (lucid_check.main, []))
+    return [(check([*start, *words]), capsys.readouterr().out) for check, start in checks]
+
+
+def test_only_the_first_stretches_get_a_file(home, typed, capsys):
+    record_desktop(seconds=24, home=api.Home(home), resizes_s=range(1, 23))
+    assert exported(home) == 0
+    files = files_of("exhibit.zip")
+    assert [name for name in files if name.startswith("parts/")] == [f"parts/video-{n:02}.mp4" for n in range(1, 21)]
+    assert b"Only the first 20 of 23 have a file: from 0:00:20 on, use video.mp4." in files["facts.html"]
+    assert [code for code, _ in verdicts(capsys)] == [0, 0]
+    assert main(["--home", str(home), "extract", "last", "--split", "--out", "all.mp4"]) == 0
+    assert "only the first 20 of 23 stretches" in capsys.readouterr().err
+    assert len([*Path().glob("all-*.mp4")]) == 20
+
+
+def test_extract_writes_a_file_for_each_stretch(home, typed, capsys):
+    record_desktop(seconds=12, home=api.Home(home), key_s=2, chunk_s=5, resizes_s=(4, 8))
+    assert main(["--home", str(home), "extract", "last", "--out", "plain.mp4"]) == 0
+    assert "add --split" in capsys.readouterr().out
+    code, result, _ = typed("extract", "last", "--split", "--out", "visit.mp4")
+    assert (code, Path("visit.mp4").read_bytes()) == (0, Path("plain.mp4").read_bytes())
+    assert [[*part.values()] for part in result["parts"]] == [
+        ["visit-01.mp4", 0, 160, 96],
+        ["visit-02.mp4", 4000, 192, 112],
+        ["visit-03.mp4", 8000, 160, 96],
+    ]
+    for number, part in enumerate(result["parts"]):
+        data, size = Path(part["name"]).read_bytes(), (part["width"], part["height"])
+        assert declared_and_real_sizes(data) == ({size}, {size})
+        assert frames(part["name"]) == [(half / 2, part["width"]) for half in range(8)]
+        for stream in (Stream.VIDEO, Stream.SOUND):
+            of_whole = markers(stream, Path("plain.mp4").read_bytes())
+            assert markers(stream, data) == {at for at in of_whole if at // 4000 == number}
+    _, clip, _ = typed("extract", "last", "--split", "--from", "3", "--to", "6", "--out", "clip.mp4")
+    assert [frames(part["name"]) for part in clip["parts"]] == [
+        [(0, 160), (0.5, 160)],
+        [(half / 2, 192) for half in range(4)],
+    ]
+    Path("taken-02.mp4").touch()
+    assert typed("extract", "last", "--split", "--out", "taken.mp4")[0] == 2
+    assert [path.name for path in Path().glob("taken*")] == ["taken-02.mp4"]
+    assert typed("extract", "last", "--split", "--raw", "--out", "raw.mp4")[0] == 2
+
+
+def test_all_outputs_agree_on_the_length_the_gaps_and_the_wait(home, typed, capsys):
+    made = record_desktop(seconds=100, home=api.Home(home), chunk_s=25, wait_s=80, pause_s=(85, 88))
+    assert (len(made.manifest.gaps), exported(home)) == (6, 0)
+    files = files_of("exhibit.zip")
+    for name in ("trail.txt", "facts.html"):
+        assert b"is 0:00:20 long, and has 1 gap. Before it, the session waited 0:01:20 for the" in files[name]
+    assert not [name for name in files if name.startswith("parts/")]
+    assert frames(BytesIO(files["video.mp4"]))[:2] == [(0, 160), (0.5, 160)]
+    (_, by_lucid), (_, by_checker) = verdicts(capsys)
+    assert re.findall(r"^  (length .*|waited +\S+|gap of .*)", by_lucid, re.M) == [
+        "length   0:20",
+        "waited   1:20",
+        "gap of 3.0 s in the video, audit and sound: the screen was locked",
+    ]
+    assert re.search(r"Length: 0:20\.\d+.*\nWaited: 1:20.*\n.*gaps: 1;", by_checker), by_checker
+    player = PlayableRecording(opened(made), "")
+    assert (int(player.period.seconds), [gap.reason for gap in player.gaps()]) == (20, ["the screen was locked"])
+
+
+def test_a_session_without_a_guest_has_no_video(home, typed):
+    record_desktop(seconds=30, home=api.Home(home), wait_s=30)
+    for words in (("export", "last", "--exhibit", "--playable-passphrase-file", PHRASE), ("extract", "last")):
+        code, refusal, _ = typed(*words, "--out", "nothing")
+        assert (code, refusal["error"].endswith("it ended while it was waiting for its first guest")) == (3, True)
+    assert not Path("nothing").exists()
+    assert typed("extract", "last", "--stream", "audit", "--out", "trail.jsonl")[0] == 0
+
+
+def test_an_exhibit_says_first_that_bytes_were_lost(home, typed, capsys):
+    record_damaged(api.Home(home), "the journal of video/0: record 144 was changed; 579 bytes are lost")
+    assert exported(home, "--exhibit-version", "1") == 1
+    assert exported(home) == 0
+    files = files_of("exhibit.zip")
+    assert files["trail.txt"].startswith(b"LOST DATA: A part of this recording was lost")
+    assert b"</h1>\n<p><b>LOST DATA: " in files["facts.html"]
+    for code, output in verdicts(capsys):
+        assert (code, output[:10], "579 bytes were lost" in output) == (1, "LOST DATA:", True), output
+    result = verified("exhibit.zip")
+    assert (result.valid, result.exhibit.video_sha256) == (False, hashlib.sha256(files["video.mp4"]).hexdigest())
+    zipped(files | {"video.mp4": files["video.mp4"][:-1]}, "exhibit.zip")
+    assert [(code, output[:9]) for code, output in verdicts(capsys)] == [(1, "NOT VALID")] * 2
+
+
+def test_other_damage_has_no_exhibit(home, typed, capsys):
+    record_damaged(api.Home(home), "the journal of video/0: record 3 is repeated")
+    assert (exported(home), "records report damage" in capsys.readouterr().err) == (1, True)
 
 
 def test_a_recording_without_an_exhibit_writes_nothing(recorded, home, typed):

@@ -19,6 +19,7 @@ SENTENCES = [
     ("end", {}, "Recording ended"),
     ("pause", {"reason": "lunch"}, "Recording was paused: lunch"),
     ("pause", {"reason": "paused by its owner"}, "The owner paused the recording"),
+    ("pause", {"reason": "waiting for the first guest"}, "Nothing is captured until the first guest is admitted"),
     ("resume", {}, "Recording resumed"),
     ("gap", {"stream": "sound", "until": 185_000, "reason": "off"}, "No sound for 3 minutes: off"),
     ("gap", {"source": "files", "reason": "no fanotify"}, "Opened files are not fully recorded: no fanotify"),
