@@ -351,8 +351,11 @@ def test_sandboxed_updater_has_itself_started_with_its_timer(machine: SystemdCon
         "    runs.write('x')\n"
     )
     program.chmod(0o755)
+    # The real updater is in /opt, but this checkout may be in /tmp, which the sandbox hides.
+    checkout = f"PrivateTmp=yes\nBindReadOnlyPaths={Path(__file__).parents[2]} {sys.prefix}"
     for name, text in systemd_units.units(Versions(folder), Home(folder), None, 1).items():
-        (root / "etc/systemd/system" / name).write_text(text.replace("OnBootSec=5min", ""))
+        unit = text.replace("OnBootSec=5min", "").replace("PrivateTmp=yes", checkout)
+        (root / "etc/systemd/system" / name).write_text(unit)
     machine.run("systemctl", "daemon-reload")
     machine.run("systemctl", "enable", "lucid-update.timer")
     machine.run("systemctl", "start", "lucid-update.service")
