@@ -28,6 +28,7 @@ from pipeline.proofs.wording import WordedError, Wording, join_reasons, public_p
 from pipeline.sources.encoding.encoders import ENCODERS, Encoder
 from pipeline.sources.encoding.encoders import encoder as named
 from pipeline.sources.messages import (
+    HOLD_KEYFRAMES,
     KEYFRAME,
     NEEDS_PORTAL,
     NO_SERVER,
@@ -100,6 +101,10 @@ class CaptureControl:
     def keyframe(self) -> None:
         """Request an immediate keyframe."""
         self._request(KEYFRAME)
+
+    def hold_keyframes(self) -> None:
+        """Leave the choice of the moment for keyframes to the caller, for the next HOLD_KEYFRAMES_MS."""
+        self._request(HOLD_KEYFRAMES)
 
     def pace(self, fps: int) -> None:
         """Limit the frame rate to `fps`, from 1 to 60. The limit also applies to later screen processes."""
@@ -386,7 +391,7 @@ async def _run(
     """Run one capture process and return why it exited, or an empty string if it stopped cleanly after `stop`."""
     inbox = ScreenMessageParser()
     tail = bytearray()
-    silenced = trio.Event()
+    silenced, killed, sent = trio.Event(), trio.Event(), outlet.sent
     (reading, writing), (complaints, complaining), (wishes, wishing) = os.pipe(), os.pipe(), os.pipe()
     os.set_blocking(wishing, False)
     stdout = trio.lowlevel.FdStream(reading)
@@ -404,7 +409,7 @@ async def _run(
         steering.connect(wishing)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_keep_tail, stderr, tail, silenced)
-            nursery.start_soon(_end, stop, steering, asking, screen)
+            nursery.start_soon(_end, stop, steering, asking, screen, killed)
             reason = await _read(screen.pid, stdout, inbox, outlet, bounds, FIRST_PICTURE_S if portal_fds else 0)
             if not reason:
                 reason = wording.NOT_ENDED
@@ -412,6 +417,8 @@ async def _run(
                     status = await screen.wait()
                     await silenced.wait()
                     reason = "" if stop.is_set() and not status else _describe_exit(status, tail)
+                    if reason and killed.is_set():  # the signal was ours, and is not why frames are missing
+                        reason = wording.STARTING if outlet.sent == sent else wording.NO_ANSWER(round(GRACE_S * 1000))
             nursery.cancel_scope.cancel()
         steering.connect(None)
     return reason
@@ -463,13 +470,16 @@ async def _keep_tail(stream: trio.abc.ReceiveStream, tail: bytearray, over: trio
     over.set()
 
 
-async def _end(stop: trio.Event, steering: CaptureControl, asking: trio.abc.AsyncResource, screen: Child) -> None:
+async def _end(
+    stop: trio.Event, steering: CaptureControl, asking: trio.abc.AsyncResource, screen: Child, killed: trio.Event
+) -> None:
     """After `stop`, let the process send a last frame. Kill it if it takes too long, which also closes its output."""
     await stop.wait()
     steering.connect(None)
     await asking.aclose()
     with move_on_when_stalled(GRACE_S, screen.pid):
         await trio.sleep_forever()
+    killed.set()
     screen.signal(signal.SIGKILL)
 
 

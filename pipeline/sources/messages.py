@@ -14,6 +14,9 @@ from pipeline.proofs.wording import INVALID_MESSAGE
 from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError
 
 KEYFRAME: Final = 0
+HOLD_KEYFRAMES: Final = 63
+HOLD_KEYFRAMES_MS: Final = 10_000
+"""For this long after that request, a still screen is no reason for a keyframe, because guests may type on."""
 CONGESTED_LINK: Final = 64
 SLOWEST_LINK: Final = 65
 UNLIMITED_LINK: Final = 255

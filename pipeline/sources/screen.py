@@ -35,6 +35,8 @@ from pipeline.sources.encoding.throttle import Thermometer, Throttle
 from pipeline.sources.messages import (
     CONGESTED_LINK,
     GENERATED_DISPLAY,
+    HOLD_KEYFRAMES,
+    HOLD_KEYFRAMES_MS,
     KEYFRAME,
     NEEDS_PORTAL,
     NO_SERVER,
@@ -144,6 +146,7 @@ class ParentRequests:
         self.fps = fps
         self.rate = inf
         self.key = False
+        self.held_until = 0
         self.stopped = False
 
     def wait(self, seconds: float, news: int | None = None) -> bool:
@@ -159,6 +162,8 @@ class ParentRequests:
             for wish in asked:
                 if wish >= CONGESTED_LINK:
                     self.rate = link_rate(wish)
+                elif wish == HOLD_KEYFRAMES:
+                    self.held_until = clock() + HOLD_KEYFRAMES_MS
                 elif wish != KEYFRAME:
                     self.fps = wish
             if KEYFRAME in asked:
@@ -323,6 +328,7 @@ class ScreenCapture:
     def _send_frame(self, segment: SegmentEncoder, at: int, *, new: bool, due: bool, last: bool) -> bool:
         wanted = Flag(Flag.CHANGED * new | Flag.KEY * self._wishes.key | Flag.LAST * last)
         self._wishes.key = self._lost = False
+        segment.held_until = self._wishes.held_until
         begun = clock(time.CLOCK_MONOTONIC)
         if not segment.encode(at, wanted, self._send_message, only_with_tiles=not (new or due), rate=self._wishes.rate):
             return False

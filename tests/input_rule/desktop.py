@@ -141,6 +141,9 @@ class Machine:
     def keyframe(self):
         self._wants_keyframe = True
 
+    def hold_keyframes(self):
+        pass
+
     def pace(self, _fps):
         pass
 

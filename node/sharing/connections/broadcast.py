@@ -8,6 +8,8 @@ import trio
 
 from consensus.ids import Millis, NodeId
 from node.sharing.connections.guests import Guest
+from node.sharing.connections.input_pauses import InputPauses
+from pipeline.sources.messages import HOLD_KEYFRAMES_MS
 from pipeline.stream import Fragment
 from pipeline.video.boxes import ACTIVE_KEY_MS, split_fragment
 
@@ -17,7 +19,7 @@ ACTIVE_FPS: Final = 5
 KEY_FRAMES: Final = 600
 KEY_REST_S: Final = 2.0
 """On a screen that is never still, a keyframe is due after KEY_FRAMES, or ACTIVE_KEY_MS of use. It would delay the
-echo of a key by a third of a second, so it waits until guests have sent no input for KEY_REST_S.
+echo of a key, so it waits for a pause in the guests' input, and for a link that catches up within KEY_REST_S.
 """
 FULL_LINK_REST_S: Final = 10.0
 """A nearly full link needs many seconds to catch up after a keyframe, so the pause must be this long."""
@@ -28,6 +30,9 @@ class FrameControl(Protocol):
 
     def keyframe(self) -> None:
         """Request an immediate keyframe."""
+
+    def hold_keyframes(self) -> None:
+        """Leave the choice of the moment for keyframes to the caller, for the next HOLD_KEYFRAMES_MS."""
 
     def pace(self, fps: int) -> None:
         """Limit the frame rate to `fps`."""
@@ -56,7 +61,8 @@ class Broadcast:
         self._since_key = 0
         self._key_at = inf
         self._key_bytes = 0
-        self._input_at = -KEY_REST_S
+        self._input_at = self._held_at = -inf
+        self._pauses = InputPauses()
         self._bytes_since_input = 0
 
     def join(self, guest: Guest) -> None:
@@ -66,8 +72,14 @@ class Broadcast:
 
     def note_input(self) -> None:
         """Note that a guest is waiting for the effect of a key or the mouse."""
-        self._input_at = trio.current_time()
+        now = trio.current_time()
+        if self._input_at > -inf:
+            self._pauses.add(now - self._input_at)
+        self._input_at = now
         self._bytes_since_input = 0
+        if 1000 * (now - self._held_at) >= HOLD_KEYFRAMES_MS / 2:
+            self._held_at = now
+            self._pacing.hold_keyframes()
 
     def show(self, fragment: Fragment) -> bool:
         """Offer a recorded frame to all viewers, and return whether it starts a segment."""
@@ -95,9 +107,12 @@ class Broadcast:
     def _is_pause_long_enough(self, now: float) -> bool:
         """A short pause is enough if the links could have carried a keyframe beside that pause's frames."""
         pause_s = now - self._input_at
+        if pause_s >= FULL_LINK_REST_S:
+            return True
+        if not self._pauses.is_good_moment(pause_s):
+            return False
         sure_rate = self._link_rate / 2  # the estimate is the best of several samples, so it is often too high
-        has_room = sure_rate * pause_s >= self._bytes_since_input + self._key_bytes
-        return pause_s >= (KEY_REST_S if has_room else FULL_LINK_REST_S)
+        return (sure_rate - self._bytes_since_input / pause_s) * max(pause_s, KEY_REST_S) >= self._key_bytes
 
     @property
     def _link_rate(self) -> float:

@@ -46,6 +46,8 @@ class SegmentEncoder:
         """The tile updates of the frames that are still in the encoder, with their times."""
         self._serial = 0
         self._is_live = is_live
+        self.held_until = 0
+        """Until then, a still screen does not count as a pause of the guests."""
         self._begun = self._changed_at = self._encoded_at = self._key_at = begun
         self._interval_ms = 1000 // fps
         self._since_key = 0
@@ -105,7 +107,7 @@ class SegmentEncoder:
         self._changed_since_key[:] = False
 
     def _is_keyframe_due(self, at: int) -> bool:
-        is_quiet = not self._is_live or at - self._changed_at >= LIVE_KEY_REST_MS
+        is_quiet = not self._is_live or at >= max(self._changed_at + LIVE_KEY_REST_MS, self.held_until)
         if is_quiet and at - self._key_at >= ACTIVE_KEY_MS and self._changed_since_key.sum() > ACTIVE_CELLS:
             return True
         return self._since_key >= (KEY_PICTURES if is_quiet else LIVE_KEY_PICTURES)

@@ -55,6 +55,9 @@ class FakeDevices:
     def keyframe(self):
         self.keys += 1
 
+    def hold_keyframes(self):
+        pass
+
     def pace(self, fps):
         self.fps.append(fps)
 

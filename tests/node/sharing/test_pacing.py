@@ -1,6 +1,8 @@
 """The pacing state machine against a model of the connection, the encoder and a browser's decoder."""
 
+import random
 from collections import deque
+from itertools import pairwise
 from math import inf
 from types import SimpleNamespace
 
@@ -172,9 +174,37 @@ def test_keyframe_and_its_tiles_cause_no_further_keyframes_on_a_slow_link(mbit, 
     assert keyframes == 1
 
 
+def noting_keyframes(times):
+    return SimpleNamespace(keyframe=lambda: times.append(trio.current_time()), hold_keyframes=lambda: None)
+
+
+@pytest.mark.parametrize("pauses_s", [(2, 3), (2.5, 3.5), (1.8, 2.4), (5, 6)])
+@pytest.mark.parametrize("fps", [2, 10])
+async def test_keyframes_avoid_the_moment_at_which_a_guest_types_on(autojump_clock, pauses_s, fps):
+    asked, typed, chance = [], [], random.Random(1)
+    broadcast = Broadcast([], noting_keyframes(asked), 25, list)
+
+    async def type_sentences():
+        while True:
+            for _ in range(20):
+                typed.append(trio.current_time())
+                broadcast.note_input()
+                await trio.sleep(chance.uniform(0.2, 0.4))
+            await trio.sleep(chance.uniform(*pauses_s))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(type_sentences)
+        for number in range(600 * fps):
+            broadcast.show(Fragment(boxes.frame(number, 0, b"", key=not number), 0, 0))
+            await trio.sleep(1 / fps)
+        nursery.cancel_scope.cancel()
+    assert max(later - earlier for earlier, later in pairwise([0, *asked, 600])) < 45
+    assert [key for key in typed for at in asked if at <= key < at + 0.35] == []
+
+
 async def test_periodic_keyframe_waits_while_a_guest_types(autojump_clock):
     asked = []
-    broadcast = Broadcast([], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25, list)
+    broadcast = Broadcast([], noting_keyframes(asked), 25, list)
     for number in range(2 * KEY_FRAMES):
         if number < KEY_FRAMES + 100:
             broadcast.note_input()
@@ -187,7 +217,7 @@ async def test_periodic_keyframe_waits_while_a_guest_types(autojump_clock):
 @pytest.mark.parametrize(("fps", "typing_s", "expected"), [(4, 5, [30]), (4, 40, [41.75]), (8, 0, [30]), (4, 0, [])])
 async def test_keyframe_follows_30_seconds_of_use_once_typing_pauses(autojump_clock, fps, typing_s, expected):
     asked = []
-    broadcast = Broadcast([], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25, list)
+    broadcast = Broadcast([], noting_keyframes(asked), 25, list)
     for number in range(55 * fps):
         if number < typing_s * fps:
             broadcast.note_input()
@@ -200,7 +230,7 @@ async def test_keyframe_follows_30_seconds_of_use_once_typing_pauses(autojump_cl
 async def test_keyframe_waits_for_a_longer_pause_on_a_fuller_link(autojump_clock, link_rate, pause_s):
     asked = []
     guest = SimpleNamespace(link_rate=link_rate, watches=False)
-    broadcast = Broadcast([guest], SimpleNamespace(keyframe=lambda: asked.append(trio.current_time())), 25, list)
+    broadcast = Broadcast([guest], noting_keyframes(asked), 25, list)
     for number in range(55 * 4):
         picture = bytes(27_500 if number else 160_000)
         broadcast.show(Fragment(boxes.frame(number, 0, picture, key=not number), 0, 0))
