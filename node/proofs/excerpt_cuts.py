@@ -56,6 +56,17 @@ class LostEvents(NamedTuple):
     """The shortest period whose ranges contain them, or None if they lack a cut point on one side."""
 
 
+class TrailPart(NamedTuple):
+    """The bytes of the audit trail between two adjacent cut points, and the period that they refer to."""
+
+    start: int
+    stop: int
+    first: int
+    last: int
+    follows: int | None
+    """The `stop` of the previous part, if one range can cover both."""
+
+
 class StreamCuts:
     """The places at which one stream can be cut. A chunk is decrypted when a period first reaches it."""
 
@@ -141,6 +152,20 @@ class StreamCuts:
                 lost = []
         if lost:
             yield LostEvents(lost, None)
+
+    def trail_parts(self) -> Iterator[TrailPart]:
+        """Yield every part of the audit trail that can be disclosed."""
+        start, follows, times = None, None, list[int]()
+        for offset, kind, at in self._points(0, self._manifest.ended):
+            if kind is _Kind.START:
+                start, times = offset, [at]
+            elif kind is _Kind.UNPROVED or at == _UNDATED:
+                start = follows = None
+            elif kind is _Kind.EVENT:
+                times += [at, at + 1]
+            elif kind is _Kind.END and start is not None:
+                yield TrailPart(start, offset, min(times), max(at, *times), follows)
+                start, follows = None, offset
 
     def _points(self, since: int, until: int) -> Iterator[_Point]:
         previous_end = 0

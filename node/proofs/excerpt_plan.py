@@ -7,6 +7,7 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError
+from node.proofs.excerpt_admission import add_admission, admission_time, trail_chunks
 from node.proofs.excerpt_clock import format_times_of_day
 from node.proofs.excerpt_cuts import StreamCuts
 from node.proofs.excerpt_reading import coverage_of
@@ -34,6 +35,8 @@ class ExcerptLimit(StrEnum):
     EDGES = auto()
     UNPROVED = auto()
     NO_TRAIL = auto()
+    EARLIER_ACTIVITY = auto()
+    PARTIAL_ADMISSION = auto()
 
 
 LIMIT_TEXTS: Final = {
@@ -42,6 +45,11 @@ LIMIT_TEXTS: Final = {
     "Headers lie where the recording starts, resumes or changes size.",
     ExcerptLimit.UNPROVED: "Some of the chosen time is left out, because no hash of it was signed while recording.",
     ExcerptLimit.NO_TRAIL: "The audit trail is left out, because it cannot be cut without disclosing other events.",
+    ExcerptLimit.EARLIER_ACTIVITY: "The audit trail can be cut only every ten seconds. With the admission, it "
+    "therefore discloses some earlier events, such as counts of keys and clicks or the active program, but no window "
+    "title.",
+    ExcerptLimit.PARTIAL_ADMISSION: "Some of the admission, the consent, the name or the rights is left out of the "
+    "audit trail, because it cannot be cut apart from an earlier window title, a file name or a time that is left out.",
 }
 
 
@@ -123,7 +131,8 @@ def plan_excerpt(recording: Recording, manifest: Manifest, selection: ExcerptSel
 def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection) -> ExcerptPlan:
     opening = recording.opening
     origin = first_frame_time(opening, recording.chunks)
-    located = selection.locate(origin, manifest.ended - origin)
+    admitted = admission_time(trail_chunks(recording)) if selection.from_admission else None
+    located = selection.locate(origin, manifest.ended - origin, admitted)
     requested = located.chosen
     cuts = {stream: StreamCuts(recording, manifest, stream) for stream in opening.streams}
     keys = SessionKeys(opening.network, opening.session, recording.secret)
@@ -149,8 +158,13 @@ def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection)
         add(Stream.SOUND, shown)
     widener = _Widener(cuts[Stream.VIDEO], located, origin, selection.zone)
     dropped: tuple[RoundingLoss, ...] = ()
+    entry_limits: tuple[ExcerptLimit, ...] = ()
     if cuts[Stream.VIDEO].is_padded:
         add(Stream.AUDIT, shown)
+        if admitted is not None:
+            ranges[Stream.AUDIT], entry_limits = _with_admission(
+                recording, cuts[Stream.AUDIT], ranges[Stream.AUDIT], admitted, shown, located.withhold
+            )
         dropped = tuple(_dropped_events(cuts[Stream.AUDIT], ranges[Stream.AUDIT], widener))
     content = preview()
     coverage = coverage_of(content)
@@ -167,10 +181,30 @@ def _plan(recording: Recording, manifest: Manifest, selection: ExcerptSelection)
         dropped_picture=tuple(_dropped_picture(shown, manifest, widener)),
         dropped_events=dropped,
         records=_records_shown(opening, manifest),
-        limits=tuple(_limits(cuts, ranges)),
+        limits=(*_limits(cuts, ranges), *entry_limits),
         ranges=ranges,
         content=content,
     )
+
+
+def _with_admission(
+    recording: Recording,
+    trail: StreamCuts,
+    ranges: Sequence[tuple[int, int]],
+    admitted: int,
+    shown: Sequence[Span],
+    withhold: Sequence[Span],
+) -> tuple[tuple[tuple[int, int], ...], tuple[ExcerptLimit, ...]]:
+    """Return the trail's ranges with the admission, which precedes the picture, and the limits that result."""
+    origin = first_frame_time(recording.opening, recording.chunks)
+    pictured = min((max(admitted, origin + start) for start, end in shown if origin + end > admitted), default=admitted)
+    withheld = [(origin + start, origin + end) for start, end in withhold]
+    kept = add_admission(trail_chunks(recording), trail.trail_parts(), ranges, (admitted, pictured), withheld)
+    applies = {
+        ExcerptLimit.EARLIER_ACTIVITY: kept.has_earlier_activity,
+        ExcerptLimit.PARTIAL_ADMISSION: kept.is_incomplete,
+    }
+    return kept.ranges, tuple(limit for limit in applies if applies[limit])
 
 
 @dataclass(frozen=True, slots=True)

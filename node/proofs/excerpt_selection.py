@@ -31,6 +31,8 @@ class ExcerptSelection:
     """Disclose only these spans (default: the whole recording)."""
     withhold: tuple[ChosenSpan, ...] = ()
     """Leave these spans out, even where they are included."""
+    from_admission: bool = False
+    """Include everything from the first guest's admission on, with the guest's consent, name and rights."""
 
     def __post_init__(self) -> None:
         for name, spans in (("include", self.include), ("withhold", self.withhold)):
@@ -54,11 +56,18 @@ class ExcerptSelection:
             raise UsageError("times of day depend on the recording's start: use `locate` instead of `within`")
         return self.locate(0, length_ms).chosen
 
-    def locate(self, origin: int, length_ms: int) -> "LocatedSelection":
-        """Return its positions in a recording that starts at `origin`. Raises UsageError if a span lies outside."""
+    def locate(self, origin: int, length_ms: int, admitted: int | None = None) -> "LocatedSelection":
+        """Return its positions in a recording that starts at `origin`. Raises UsageError if a span lies outside.
+
+        `admitted` is the time of the first admission, if there was one.
+        """
         include, withhold = (
             tuple(_locate(span, origin, length_ms) for span in spans) for spans in (self.include, self.withhold)
         )
+        if self.from_admission:
+            if admitted is None:
+                raise UsageError("no guest was admitted to this session: export all of it, or choose a span")
+            include += ((max(0, admitted - origin), length_ms),)
         whole = ((0, length_ms),)
         chosen = subtract(whole, [*subtract(whole, include or whole), *withhold])
         if not chosen:

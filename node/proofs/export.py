@@ -3,12 +3,12 @@
 import contextlib
 import sys
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
 from consensus.ids import Digest, SessionId
-from node.exits import UsageError
+from node.exits import ErrorId, UsageError
 from node.files.output_files import has_content, output
 from node.home.data_directory import Home
 from node.proofs.bundles import BundleWarnings, PreparedBundle, prepare_bundle
@@ -21,10 +21,11 @@ from node.sessions.local_fallback import NodeCaller
 from node.sessions.onchain.verdict import first_voters
 from node.text.console import shell_word
 from node.text.request_fields import check_choices, check_type
-from pipeline.exhibits.names import VIDEO
+from pipeline.exhibits.names import LATEST_VERSION, VERSIONS, VIDEO
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.manifest import Opening
 from pipeline.proofs.remarks import Remarks
+from pipeline.stream import Stream
 
 if TYPE_CHECKING:
     from node.proofs.excerpt_plan import ExcerptPlan
@@ -68,11 +69,20 @@ class ExportRequest:
     """Export an excerpt even if its preview lists `limits`."""
     exhibit: bool = False
     """Write a ZIP file with the playable proof, a page of facts, and the video and the trail, both unencrypted."""
+    exhibit_version: int = LATEST_VERSION
+    """The format of an exhibit. Lucid 0.6.0 can check only version 1."""
+    from_admission: bool = False
+    """Export an excerpt from when the first guest joined, with the admission, the consent, the name and the rights."""
+
+    @property
+    def selection(self) -> ExcerptSelection | None:
+        """What `excerpt` and `from_admission` choose together, or None for the whole session."""
+        return replace(self.excerpt or ExcerptSelection(), from_admission=True) if self.from_admission else self.excerpt
 
     @property
     def is_playable(self) -> bool:
         """Whether the bundle includes the key to its content."""
-        return self.playable or self.exhibit or bool(self.recipients) or self.excerpt is not None
+        return self.playable or self.exhibit or bool(self.recipients) or self.selection is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +114,8 @@ class ExportResult:
     """The SHA-256 of an exhibit's video, in hex."""
     free_text: tuple[FreeText, ...] = ()
     """The text in the signed records that is not fixed wording. It can be read without a passphrase."""
+    before_guest_ms: int = 0
+    """The time from 0:00 to the first guest's admission, if the auditor can watch any of it."""
 
 
 def export(
@@ -119,16 +131,17 @@ def export(
     plan = None
     exhibit = None
     parts: Iterable[bytes]
-    if request.excerpt is None:
+    if request.selection is None:
         handover = _handover(caller, request, opening) if request.is_playable else None
         parts, total = prepared.parts(handover), prepared.size(handover)
     else:
         plan, file = _excerpt(caller, request, prepared, progress)
         parts, total = (bytes(file[at : at + _PIECE]) for at in range(0, len(file), _PIECE)), len(file)
     if request.exhibit:
-        exhibit, parts = _exhibit(caller, prepared, plan, parts, progress)
+        exhibit, parts = _exhibit(caller, request, prepared, plan, parts, progress)
         total += exhibit.video.data_bytes
     remarks = _remarks(caller, opening, encrypted=request.is_playable) if request.remarks else None
+    before_guest_ms = _before_guest(caller, prepared, plan) if request.is_playable else 0
     bundle, page = _file_names(request, total)
     with contextlib.ExitStack() as stack:
         out = stack.enter_context(output(bundle))
@@ -160,13 +173,14 @@ def export(
         excerpt=plan,
         video_sha256=None if exhibit is None else exhibit.digests[VIDEO],
         free_text=free_text_in(opening, manifest, prepared.deletion),
+        before_guest_ms=before_guest_ms,
     )
 
 
 def preview_excerpt(home: Home, request: ExportRequest, *, secrets: "Secrets | None" = None) -> "ExcerptPlan":
-    """Return what `export` would disclose for a request with an `excerpt`. Blocks; raises CommandError."""
+    """Return what `export` would disclose for a request with a `selection`. Blocks; raises CommandError."""
     prepared, caller = _prepare(home, request, secrets)
-    check_type("excerpt", request.excerpt, ExcerptSelection)
+    check_type("excerpt", request.selection, ExcerptSelection)
     return _plan(caller, request, prepared)[1]
 
 
@@ -177,7 +191,7 @@ def _prepare(home: Home, request: ExportRequest, secrets: "Secrets | None") -> t
     prepared = prepare_bundle(
         home,
         request.session if isinstance(request.session, str) else request.session.hex(),
-        with_chunks=request.excerpt is None and (request.with_chunks or request.is_playable),
+        with_chunks=request.selection is None and (request.with_chunks or request.is_playable),
         anchored=request.anchored,
         from_genesis=request.from_genesis,
     )
@@ -192,9 +206,20 @@ def _plan(caller: NodeCaller, request: ExportRequest, prepared: PreparedBundle) 
 
     manifest = prepared.records.manifest
     assert manifest is not None
-    assert request.excerpt is not None
+    assert request.selection is not None
     recording = open_session(prepared.session.hex(), caller.home, caller.unlock)
-    return recording, plan_excerpt(recording, manifest, request.excerpt)
+    return recording, plan_excerpt(recording, manifest, request.selection)
+
+
+def _before_guest(caller: NodeCaller, prepared: PreparedBundle, plan: "ExcerptPlan | None") -> int:
+    from node.proofs.excerpt_admission import recorded_before_guest
+    from node.proofs.recordings import open_session
+
+    manifest = prepared.records.manifest
+    if manifest is None or not manifest.participants:
+        return 0
+    length_ms = recorded_before_guest(open_session(prepared.session.hex(), caller.home, caller.unlock))
+    return length_ms if plan is None or plan.disclosed[Stream.VIDEO][0][0] < length_ms else 0
 
 
 def _excerpt(
@@ -221,6 +246,7 @@ def _excerpt(
 
 def _exhibit(
     caller: NodeCaller,
+    request: ExportRequest,
     prepared: PreparedBundle,
     plan: "ExcerptPlan | None",
     proof: Iterable[bytes],
@@ -230,15 +256,15 @@ def _exhibit(
     from node.wallet.handover import own_session_secret
 
     source = own_session_secret(caller.unlock(), prepared.records.opening) if plan is None else plan.content
-    exhibit = prepare_exhibit(prepared, source, progress)
+    exhibit = prepare_exhibit(prepared, source, progress, version=request.exhibit_version)
     return exhibit, stream_exhibit(exhibit, proof)
 
 
 def _check_request(request: ExportRequest) -> None:
     if request.excerpt is not None:
         check_type("excerpt", request.excerpt, ExcerptSelection)
-        if request.with_chunks or request.remarks:
-            raise UsageError("chunks and remarks may hold what an excerpt withholds: omit --with-chunks and --remarks")
+    if request.selection is not None and (request.with_chunks or request.remarks):
+        raise UsageError("chunks and remarks may hold what an excerpt withholds: omit --with-chunks and --remarks")
     if request.playable_passphrase_file is not None and request.recipients:
         raise UsageError("a bundle opens with a passphrase or with keys: remove --playable-passphrase-file or --to")
     if request.playable_passphrase_file is not None and not request.is_playable:
@@ -248,6 +274,8 @@ def _check_request(request: ExportRequest) -> None:
 
 def _check_page(request: ExportRequest) -> None:
     check_choices("page", [request.page], ("beside", "embedded"))
+    if request.exhibit_version not in VERSIONS:
+        raise UsageError("exhibit_version must be 1 or 2", ErrorId.INVALID_FIELD, field="exhibit_version")
     if request.exhibit and (request.page or request.remarks):
         raise UsageError("an exhibit holds only what its proof proves: omit --page, --in-page and --remarks")
     if request.page == "embedded" and not is_page_name(str(request.out)):
@@ -303,7 +331,7 @@ def _check_recipients(request: ExportRequest) -> None:
     from pipeline.proofs.handover_record import RECIPIENTS_MAX
 
     if not (request.recipients or request.playable_passphrase_file or sys.stdin.isatty()):
-        subject = "an exhibit" if request.exhibit else "a playable bundle" if request.excerpt is None else "an excerpt"
+        subject = "an exhibit" if request.exhibit else "an excerpt" if request.selection else "a playable bundle"
         raise UsageError(
             f"{subject} needs its own passphrase (--playable-passphrase-file FILE) or the recipient's key (--to KEY)"
         )

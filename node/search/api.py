@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 import trio
@@ -12,6 +13,7 @@ from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UsageError, explain_os_errors
 from node.home.peer_names import PeerNames
 from node.search import calls
+from node.search.given_names import given_names
 from node.search.index_files import SearchIndexFiles
 from node.search.languages import OcrState, ocr_state
 from node.search.matching import SearchQuery
@@ -20,6 +22,7 @@ from node.search.session_list import SearchableSession, SearchableSessions
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
+from node.sessions.records import SessionRecords
 
 IDLE_S: Final = 3600.0
 """The time after the last search at which the memory that searching needs is released."""
@@ -75,7 +78,14 @@ class SearchApi:
                     for each in in_range
                 ]
             with explain_os_errors("the search index cannot be read"):
+                if query.words and "guest" in _kinds(arguments) and not self._opened.home.config().search_index:
+                    in_range = await listed.with_given_names(in_range, self._given_names)
                 return await trio.to_thread.run_sync(self._run, searcher, sessions, in_range, query, arguments, only)
+
+    def _given_names(self, records: SessionRecords) -> dict[str, str]:
+        opening = records.opening
+        secret = partial(self._opened.secrets.session_secret, opening.key_generation, opening.session)
+        return given_names(records, self._opened.chunks, secret)
 
     async def _resolve(self, prefix: str) -> SessionId:
         if not is_id_prefix(prefix):

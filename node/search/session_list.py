@@ -1,24 +1,27 @@
 """The sessions to search, with their labels and notes. Only what has changed since the last search is read again."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import trio
 
 from consensus.ids import SessionId
 from consensus.records import pack
+from node.exits import CommandError
 from node.search.matching import fold_with_variants
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.device_notes import device_in
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.entry_view import STAMP, VIEW
-from node.sessions.records import load_one
+from node.sessions.records import SessionRecords, load_one
 from node.store import Key, Store
 from node.store.index_entry import IndexEntry
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Participant, Role
+from pipeline.sealing.restore import DamagedChunkError
 
 _KEY: Final = b"K" * 32
 _BEFORE_KEY: Final = [re.escape(pack(Participant(role, _KEY, bytes(64))).partition(_KEY)[0]) for role in Role]
@@ -76,6 +79,7 @@ class SearchableSessions:
         self._devices = dict[SessionId, str | None]()
         self._visited = dict[str, list[SessionId]]()
         self._visited_state: object = None
+        self._names = dict[SessionId, tuple[AnnotationText, ...]]()
 
     async def newest_first(self) -> list[SearchableSession]:
         """Return all sessions."""
@@ -84,6 +88,8 @@ class SearchableSessions:
         if state != self._state:
             await self._read_annotations()
             self._listed = await self._list()
+            kept = self._names.keys() & (each.session for each in self._listed)
+            self._names = {session: self._names[session] for session in kept}
             self._state = state
         return self._listed
 
@@ -111,17 +117,39 @@ class SearchableSessions:
 
     async def visited_by(self, guests: Sequence[str]) -> dict[SessionId, list[str]]:
         """Return the closed sessions whose manifests name any of these guests, each with those that it names."""
-        if guests and (state := session_counts(self._store)) != self._visited_state:
-            visited = dict[str, list[SessionId]]()
-            async for key, manifest in self._store.scan("manifests"):
-                for guest in _GUEST_KEY.findall(manifest):
-                    visited.setdefault(guest.hex(), []).append(_session_in(key))
-            self._visited, self._visited_state = visited, state
+        if guests:
+            await self._read_visits()
         sessions = dict[SessionId, list[str]]()
         for guest in guests:
             for session in self._visited.get(guest, ()):
                 sessions.setdefault(session, []).append(guest)
         return sessions
+
+    async def with_given_names(
+        self, sessions: Sequence[SearchableSession], read: Callable[[SessionRecords], Mapping[str, str]]
+    ) -> list[SearchableSession]:
+        """Add the names that guests gave to the sessions' texts. `read` blocks, and is called once for a session."""
+        await self._read_visits()
+        visited = {session for each in self._visited.values() for session in each}
+        for session in visited.intersection(each.session for each in sessions) - self._names.keys():
+            with suppress(CommandError, DamagedChunkError):  # its title has no name either
+                if records := await load_one(self._store, session, with_heads=False):
+                    self._names[session] = tuple(
+                        AnnotationText("guest", None, name, fold_with_variants(name), guest=guest)
+                        for guest, name in (await trio.to_thread.run_sync(read, records)).items()
+                    )
+        return [
+            each._replace(annotations=each.annotations + names) if (names := self._names.get(each.session)) else each
+            for each in sessions
+        ]
+
+    async def _read_visits(self) -> None:
+        if (state := session_counts(self._store)) != self._visited_state:
+            visited = dict[str, list[SessionId]]()
+            async for key, manifest in self._store.scan("manifests"):
+                for guest in _GUEST_KEY.findall(manifest):
+                    visited.setdefault(guest.hex(), []).append(_session_in(key))
+            self._visited, self._visited_state = visited, state
 
     async def _read_annotations(self) -> None:
         async for key, row in self._store.scan(VIEW, ("entry",)):

@@ -17,7 +17,8 @@ from node.sessions.export.coverage import format_spans
 from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
-from node.text.console import Console, shell_word, size
+from node.text.console import Console, clock, shell_word, size
+from pipeline.exhibits.names import LATEST_VERSION, VERSIONS
 from pipeline.stream import Stream
 
 
@@ -25,7 +26,7 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
     request = _request(args, console)
     secrets = None
-    if request.excerpt is not None:
+    if request.selection is not None:
         secrets = NodeCaller(home, args.passphrase_file).unlock()
         plan = preview_excerpt(home, request, secrets=secrets)
         session = plan.content.opening.session
@@ -57,9 +58,11 @@ def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
     excerpt = None
     if args.include or args.withhold:
         excerpt = ExcerptSelection(_parse_spans(*args.include), _parse_spans(*args.withhold))
-    elif args.dry_run:
+    elif args.dry_run and not args.from_admission:
         raise UsageError("--dry-run previews an excerpt: add --include or --withhold")
-    has_passphrase = (args.playable or args.exhibit or excerpt is not None) and not args.to
+    if args.exhibit_version and not args.exhibit:
+        raise UsageError("--exhibit-version chooses the format of an exhibit: add --exhibit")
+    has_passphrase = (args.playable or args.exhibit or args.from_admission or excerpt is not None) and not args.to
     if args.playable_passphrase_file is not None and not has_passphrase:  # released scripts may pass it always
         console.warn("--playable-passphrase-file is ignored: it applies only with --playable, and without --to.")
     return ExportRequest(
@@ -77,6 +80,8 @@ def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
         remarks=args.remarks,
         excerpt=excerpt,
         exhibit=args.exhibit,
+        exhibit_version=args.exhibit_version or LATEST_VERSION,
+        from_admission=args.from_admission,
     )
 
 
@@ -115,6 +120,11 @@ def _print_result(request: ExportRequest, result: ExportResult, home: Home, cons
         console.say("The auditor cannot watch the recording. To allow that, export it with --playable.")
     if result.excerpt is not None:
         console.say("Watch these spans before you send it: a secret may be on the screen outside the withheld times.")
+    if result.before_guest_ms:
+        console.warn(
+            f"warning: the recording shows your screen before the first guest joined at "
+            f"{clock(result.before_guest_ms / 1000)}: to start from when the guest joined, export with --from-admission"
+        )
     console.say(f"Read the signer's fingerprint to the auditor by phone: {result.fingerprint}")
     console.result(
         {
@@ -133,6 +143,7 @@ def _print_result(request: ExportRequest, result: ExportResult, home: Home, cons
             "fingerprint": result.fingerprint,
             "remarks": result.has_remarks,
             "free_text": [item.to_json() for item in result.free_text],
+            **({"before_guest_ms": result.before_guest_ms} if result.before_guest_ms else {}),
             **({"video_sha256": result.video_sha256} if request.exhibit else {}),
             **({} if result.excerpt is None else {"excerpt": result.excerpt.to_json()}),
         }
@@ -241,6 +252,8 @@ def define_export(parser: CommandParser) -> None:
         "`--include` and `--withhold` write an excerpt, which proves and plays only a part of the recording. Times are "
         "those of the player, or times of day with a zone, such as `14:05-14:10 UTC`. Cuts round inwards. "
         "An excerpt needs a passphrase or `--to`, like a playable bundle.",
+        "`--from-admission` writes an excerpt from when the first guest joined. Its audit trail keeps the admission, "
+        "the consent, the name and the rights. `export` warns if a playable file shows the time before that.",
         "`--exhibit` writes a session or an excerpt as one ZIP file for a court or a compliance team: an ordinary MP4, "
         "the audit trail, the proof, the timestamps, their SHA-256 hashes and a printable page of facts. The video and "
         "the trail are not encrypted. With the passphrase or key, `verify` proves that they are those of the proof.",
@@ -251,6 +264,7 @@ def define_export(parser: CommandParser) -> None:
             "lucid-node export last --playable --out review.tar",
             "lucid-node export last --include 10:00-12:00 --in-page --out excerpt.html",
             "lucid-node export last --exhibit --out exhibit.zip",
+            "lucid-node export last --exhibit --from-admission --out visit.zip",
         ],
     )
     parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
@@ -278,6 +292,13 @@ def define_export(parser: CommandParser) -> None:
         help="write a ZIP file with the unencrypted video and trail, their proof and a page of facts",
     )
     parser.add_argument(
+        "--exhibit-version",
+        metavar="N",
+        type=int,
+        choices=VERSIONS,
+        help="the exhibit's format: 1 for an auditor who has Lucid 0.6.0 (default: 2)",
+    )
+    parser.add_argument(
         "--remarks",
         action="store_true",
         help="show the label and bookmarks on the page, as not proven; they are encrypted only with --playable",
@@ -303,9 +324,12 @@ def define_export(parser: CommandParser) -> None:
     ):
         parser.add_argument(*options, metavar="SPAN", type=_span, action="append", default=[], help=text)
     parser.add_argument(
+        "--from-admission", action="store_true", help="export an excerpt from when the first guest joined"
+    )
+    parser.add_argument(
         "--dry-run", action="store_true", help="show what the excerpt would disclose, and write nothing"
     )
     parser.add_argument(
         "--yes", action="store_true", help="accept what the excerpt cannot prove or hide without asking"
     )
-    parser.keep_abbreviations("--exclude", "--in-page", "--with-chunks")
+    parser.keep_abbreviations("--exclude", "--exhibit", "--from-genesis", "--in-page", "--with-chunks")

@@ -7,9 +7,10 @@ only a reader who may watch recordings gets them. They are kept in memory, and n
 import json
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from threading import Lock
 from typing import Final, NamedTuple
 
@@ -19,6 +20,8 @@ from consensus.ids import SessionId
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
+from node.proofs.excerpt_admission import admission_time, recorded_before
+from node.search.given_names import names_in, trail_start
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.device_notes import device_in, device_of_open_session
 from node.sessions.index.lookup_client import annotations_of
@@ -31,19 +34,17 @@ from node.web.accounts import Scope
 from node.web.pages.i18n import Localizer
 from node.web.playback.recordings import session_secret
 from node.web.rendering import localizer_of
+from pipeline.proofs.extent import recorded_ms, waited_ms
 from pipeline.proofs.manifest import first_frame_time
-from pipeline.sealing.restore import DamagedChunkError, read_chunk
-from pipeline.sealing.seal import SessionKeys
+from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 
 KEPT: Final = 2_000
 """The number of closed sessions whose description stays in memory."""
-TRAIL_BYTES: Final = 8 << 20
-"""How much of an audit trail is searched for the names of guests."""
 NAMED: Final = 2
 """The number of guests or applications in a title."""
 _NAME_CHARACTERS: Final = 40
-_EVENT: Final = re.compile(rb'^[ \t]*\{.*"k": ?"(?:name|focus)".*$', re.MULTILINE)
+_FOCUS: Final = re.compile(rb'^[ \t]*\{.*"k": ?"focus".*$', re.MULTILINE)
 
 
 class DescribedGuest(NamedTuple):
@@ -67,6 +68,10 @@ class Description:
     """The length of a closed session as the player shows it: without the wait for the first frame."""
     device: str | None = None
     """The device that signed in, if the session is an unattended visit."""
+    is_unvisited: bool = False
+    """Whether it waited for a first guest who never came, and so has no picture."""
+    before_guest_ms: int = 0
+    """The time that was recorded before the first guest was admitted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,43 +128,40 @@ class Descriptions:
     def _with_content(self, known: Description, records: SessionRecords) -> Description:
         names = dict[str, str]()
         focused = Counter[str]()
-        for part in self._trail(records):
-            for line in _EVENT.findall(part):
+        admitted = None
+        secret = partial(session_secret, self._home, records.opening.session)
+        for part in trail_start(records, chunks_of(self._home), secret):
+            names |= names_in(part)
+            if known.guests and admitted is None:
+                admitted = admission_time([part])
+            for line in _FOCUS.findall(part):
                 with suppress(ValueError, RecursionError):
                     match json.loads(line):
-                        case {"k": "name", "node": str(node), "name": str(given)}:
-                            names[node] = clean_line(given)
                         case {"k": "focus", "class": str(application)} if application:
                             focused[clean_line(application)] += 1
-            if all(guest.node in names for guest in known.guests):
+            if not known.guests or (admitted and all(guest.node in names for guest in known.guests)):
                 break
         guests = tuple(DescribedGuest(guest.node, names.get(guest.node, "")) for guest in known.guests)
-        return replace(known, guests=guests, applications=tuple(name for name, _ in focused.most_common(NAMED)))
-
-    def _trail(self, records: SessionRecords) -> Iterator[bytes]:
-        """Yield the start of the audit trail, as far as it is on this disk: a list must not wait for a download."""
-        opening, files = records.opening, chunks_of(self._home)
-        keys = None
-        size = 0
-        for chunk in (chunk for chunk in records.chunks if chunk.stream is Stream.AUDIT):
-            if size >= TRAIL_BYTES or not files.is_local(chunk.file):
-                return
-            keys = keys or SessionKeys(opening.network, opening.session, session_secret(self._home, opening.session))
-            size += chunk.plain
-            yield read_chunk(opening, chunk, lambda each: files.read(each.file), keys, None)
+        return replace(
+            known,
+            guests=guests,
+            applications=tuple(name for name, _ in focused.most_common(NAMED)),
+            before_guest_ms=recorded_before(admitted, first_frame_time(records.opening, records.chunks)),
+        )
 
 
 def _from_records(records: SessionRecords) -> Description:
     opening, manifest = records.opening, records.manifest
     keys = dict.fromkeys(participant.key.hex() for participant in manifest.participants) if manifest else {}
     ended = manifest.ended if manifest else None
-    origin = first_frame_time(opening, records.chunks)
+    has_picture = any(chunk.plain for chunk in records.chunks if chunk.stream is Stream.VIDEO)
     return Description(
         opening.started,
         ended,
         opening.codec != "bytes",
         guests=tuple(map(DescribedGuest, keys)),
-        length_ms=max(0, (ended or origin) - origin),
+        length_ms=recorded_ms(opening, records.chunks, ended) if ended else 0,
+        is_unvisited=manifest is not None and waited_ms(manifest.gaps) > 0 and not has_picture,
     )
 
 
@@ -173,9 +175,8 @@ def titles_of(request: Request, labels: Mapping[str, str | None]) -> dict[str, S
     for session, description in described.items():
         guests = [name for guest in description.guests if (name := _guest_name(guest, own_names, localizer))]
         label = labels[session] or ""
-        has_thumbnail = (
-            may_watch and description.is_video and description.ended is not None and not description.is_deleted
-        )
+        is_empty = description.is_deleted or description.is_unvisited
+        has_thumbnail = may_watch and description.is_video and description.ended is not None and not is_empty
         title = label or _default_title(description, guests, localizer)
         titles[session] = SessionTitle(session, description, label, title, guests, has_thumbnail)
     return titles
@@ -218,6 +219,8 @@ def _default_title(description: Description, guests: list[str], localizer: Local
         return _(
             "Recording of {applications}", applications=localizer.list([*map(_isolated, description.applications)])
         )
+    if description.is_unvisited:
+        return _("Shared, but no guest came")
     if description.started is None:
         return _("Session on another device")
     return _("Screen recording") if description.is_video else _("Recorded data")

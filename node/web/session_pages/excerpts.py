@@ -1,6 +1,6 @@
 """The preview and the download of an excerpt. No route here can fall back to the whole recording."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Annotated, Final
 from urllib.parse import quote, urlencode
@@ -42,6 +42,8 @@ from pipeline.proofs.fingerprint import fingerprint
 from pipeline.stream import Stream
 
 router: Final = APIRouter(dependencies=[*OPERATOR, needs(Scope.WATCH), needs(Scope.READ_PROOFS)])
+_ADMISSION: Final = "admission"
+"""Stands among the spans to include for everything from the first guest's admission on."""
 _HINTS: Final = {
     "times_of_day": translatable("If you meant times of day, write “{times_of_day}”."),
     "withheld": translatable("That span would disclose {withheld}, which you leave out."),
@@ -53,9 +55,9 @@ def _preview_page(request: Request, sent: Mapping[str, str]) -> str:
     return f"/sessions/{quote(request.path_params['session'], safe='')}/excerpt?{urlencode(marked_spans(sent))}"
 
 
-def _parse_spans(field: str, text: str) -> tuple[ChosenSpan, ...]:
+def _parse_spans(field: str, texts: Iterable[str]) -> tuple[ChosenSpan, ...]:
     spans = []
-    for written in split_spans(text):
+    for written in texts:
         try:
             spans.append(parse_span(written))
         except ClockSpanError as error:
@@ -70,8 +72,13 @@ def _parse_spans(field: str, text: str) -> tuple[ChosenSpan, ...]:
 
 async def _preview(request: Request, session: str, fields: Mapping[str, str]) -> ExcerptPreview:
     """Return the preview for the spans in a form or an address. Raises CommandError, also if there is no span."""
-    selection = ExcerptSelection(**{name: _parse_spans(name, text) for name, text in marked_spans(fields).items()})
-    if not (selection.include or selection.withhold):
+    written = {name: split_spans(text) for name, text in marked_spans(fields).items()}
+    selection = ExcerptSelection(
+        _parse_spans("include", (text for text in written["include"] if text != _ADMISSION)),
+        _parse_spans("withhold", written["withhold"]),
+        from_admission=_ADMISSION in written["include"],
+    )
+    if not any(written.values()):
         raise field_error("include", translatable("Mark at least one span to include or to leave out."))
     recordings: Recordings = request.app.state.recordings
 

@@ -19,6 +19,7 @@ from node.sessions.deletions.queries import DELETIONS
 from node.sessions.export.file_names import export_name
 from node.sessions.export.proof_page import fits_in_page, stream_page_with, stream_zip, zip_with_page
 from node.sessions.keys.key_calls import HAND_OVER, HandOverArguments
+from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading, records_of
 from node.wallet.passphrases import validate_new_passphrase
 from node.web.accounts import Scope
@@ -43,6 +44,7 @@ from node.web.session_pages.descriptions import SessionTitle
 from node.web.streaming import StreamedBody
 from pipeline.clock import wall_ms
 from pipeline.excerpts.content import Excerpt
+from pipeline.exhibits.names import LATEST_VERSION
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.remarks import Remarks
 
@@ -72,12 +74,19 @@ def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
             if each.manifest is not None
             for item in free_text_in(each.opening, each.manifest, reader.get(DELETIONS, (each.opening.session,)))
         ]
+    warned = [(title, bundle_warnings(home, title.session)) for title in chosen.titles]
+    tokens = LocalSessions.of(home).timestamps
     return {
         "chosen": chosen,
+        "undated": sum(
+            warnings is not None and warnings.no_anchors is not None and tokens.load(each).encoded is None
+            for each, (_, warnings) in zip(records, warned, strict=True)
+        ),
+        "requests_timestamps": home.config().timestamps == "on",
         "size": sum(chunk.size for each in records for chunk in each.chunks),
         "fingerprints": [*dict.fromkeys(fingerprint(each.opening.identity) for each in records)],
         "free_text": [*dict.fromkeys(free_text)],
-        "warned": [(title, bundle_warnings(home, title.session)) for title in chosen.titles],
+        "warned": warned,
     }
 
 
@@ -130,9 +139,10 @@ def _handover(home: Home, title: SessionTitle, phrase: str) -> bytes:
 def exhibit_file(
     request: Request, stem: str, prepared: PreparedBundle, source: bytes | Excerpt, proof: Iterable[bytes]
 ) -> _File:
-    """Return the ZIP file of an exhibit. Blocks, and raises the errors of `prepare_exhibit`."""
+    """Return the ZIP file of the exhibit that a form asks for. Blocks, and raises the errors of `prepare_exhibit`."""
     kind = localizer_of(request).gettext("Exhibit")
-    return _File(f"{stem} {kind}.zip", stream_exhibit(prepare_exhibit(prepared, source), proof))
+    version = 1 if request.state.fields["old_exhibit"] else LATEST_VERSION
+    return _File(f"{stem} {kind}.zip", stream_exhibit(prepare_exhibit(prepared, source, version=version), proof))
 
 
 def auditor_file(stem: str, parts: Iterable[bytes], size: int, remarks: Remarks | None = None) -> _File:
