@@ -63,8 +63,7 @@ async def set_up(tab: Browser, home: Home, folder: Path) -> list[str]:
     (folder / "phrase").write_text(PHRASE)
     await trio.to_thread.run_sync(label_visits, home, sessions, str(folder / "phrase"))
     await tab.press(label="Back up later, on the Keys page")
-    await tab.says("Create your account")
-    await tab.press(label="Continue without an account")
+    await tab.send("/setup/finish", timestamps="off")
     return sessions
 
 

@@ -9,6 +9,7 @@ import math
 import re
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Annotated, Any, Final
 from urllib.parse import parse_qsl
 
@@ -17,6 +18,8 @@ from fastapi import Depends, Request
 
 from node.exits import CheckFailedError, CommandError, ErrorId, UsageError
 from node.tor.onion import SUFFIX
+from node.wallet.passphrases import vault_bytes
+from node.wallet.vault import needs_passphrase
 from node.web.accounts import Accounts, Scope, Visitor
 
 FIELDS_MAX: Final = 100
@@ -219,6 +222,15 @@ def may_be_remote(request: Request) -> bool:
         return bool(request.app.state.ask.home.config().web_reader)
     except CommandError:
         return True
+
+
+def confirms_with_passphrase(request: Request, who: Visitor) -> bool:
+    """Return whether the vault's passphrase stands in for a TOTP code: for a local login without an account."""
+    if who.name or not who.csrf or may_be_remote(request):
+        return False
+    with suppress(CommandError):  # an unusable vault confirms nothing, and `doctor` names it
+        return needs_passphrase(vault_bytes(request.app.state.ask.home))
+    return False
 
 
 async def check_totp_if_remote(request: Request) -> None:

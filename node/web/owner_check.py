@@ -3,27 +3,18 @@
 A login alone does not prove who is at the browser: a guest on a shared desktop can open the launcher too.
 """
 
-from contextlib import suppress
+from typing import Final
 
 import trio
-from fastapi import Request
+from fastapi import Depends, Request
 
-from node.exits import CheckFailedError, CommandError, ErrorId
+from node.exits import CheckFailedError, ErrorId
 from node.home.data_directory import Home
 from node.wallet.passphrases import open_typed, vault_bytes
-from node.wallet.vault import WrongPassphraseError, needs_passphrase
+from node.wallet.vault import WrongPassphraseError
 from node.web.accounts import Visitor
-from node.web.auth import Authenticated, Form, check_totp, may_be_remote
+from node.web.auth import Authenticated, Form, check_totp, confirms_with_passphrase
 from node.web.login import PASSPHRASE_CHECKS
-
-
-def confirms_with_passphrase(request: Request, who: Visitor) -> bool:
-    """Return whether the vault's passphrase stands in for a TOTP code: for a local login without an account."""
-    if who.name or not who.csrf or may_be_remote(request):
-        return False
-    with suppress(CommandError):  # an unusable vault confirms nothing, and `doctor` names it
-        return needs_passphrase(vault_bytes(request.app.state.ask.home))
-    return False
 
 
 async def check_owner(request: Request, who: Authenticated, sent: Form) -> None:
@@ -32,6 +23,10 @@ async def check_owner(request: Request, who: Authenticated, sent: Form) -> None:
         await _check_passphrase(request, sent["vault"])
     else:
         await check_totp(request, who, sent)
+
+
+requires_owner: Final = Depends(check_owner)
+"""The dependency of routes that an owner without an account needs too."""
 
 
 async def check_launcher(request: Request, who: Visitor, sent: Form) -> None:

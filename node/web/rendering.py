@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -16,6 +17,7 @@ from node.home.data_directory import is_desktop_session
 from node.home.peer_names import PeerNames
 from node.text.console import clock, shell_word
 from node.text.ordinary_text import fold_text
+from node.web.auth import confirms_with_passphrase
 from node.web.forms.refusals import refusal_of, untranslated
 from node.web.forms.state import FormState, RefusedForm, refused_form
 from node.web.pages.i18n import Localizer, commands, iso, sentence, zone
@@ -62,8 +64,8 @@ def page(
     """Render a template with the given values and keyword arguments.
 
     Every template also gets `visitor` (the signed-in user or None), `csrf` for its forms, `form_state`, `path`,
-    `peer_names`, `has_network`, the translation functions `_` and `ngettext`, and `w`, which formats numbers and times
-    for the reader's locale.
+    `peer_names`, `has_network`, the function `takes_passphrase`, the translation functions `_` and `ngettext`, and `w`,
+    which formats numbers and times for the reader's locale.
     """
     visitor = getattr(request.state, "visitor", None)
     known = {"visitor": visitor, "csrf": "" if visitor is None else visitor.csrf, "path": request.url.path}
@@ -71,6 +73,7 @@ def page(
     if visitor is not None:
         home = request.app.state.ask.home
         known |= {"peer_names": PeerNames(home.names), "has_network": home.network.exists()}
+        known["takes_passphrase"] = partial(confirms_with_passphrase, request, visitor)
     known["unapplied"] = getattr(request.state, "unapplied", None)  # for the offer to restart
     localizer = localizer_of(request)
     known |= {"w": localizer, "_": localizer.gettext, "ngettext": localizer.ngettext}

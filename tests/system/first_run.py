@@ -102,13 +102,14 @@ async def set_up(tab: Browser, home: Home, *, with_account: bool = True) -> str:
     now = time.time_ns() // 1_000_000
     await store_visits(home, unlock_home(home, PHRASE), [now - HOUR_MS * hours for hours in (3, 5, 26, 50, 24 * 7)])
     await tab.press(label="Back up later, on the Keys page")
-    await sees(tab, "Create your account")
+    await sees(tab, "Key backup: skipped")
     secret = ""
     if with_account:
+        await tab.press(label="Create an account (optional)")
         secret = await tab.run("return document.getElementById('totp').textContent")
         code = code_at(secret, int(time.time()) // STEP_S)
         await tab.send("/setup/account", name="ann", passphrase=PHRASE, again=PHRASE, code=code)
         await sees(tab, "Save your recovery codes")
-    await tab.press("main button")
+    await tab.send("/setup/finish", timestamps="off")
     await sees(tab, "5 recordings have no second copy yet")
     return secret

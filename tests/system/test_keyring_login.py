@@ -44,7 +44,7 @@ async def test_one_tick_starts_and_unlocks_every_login(tmp_path: Path, monkeypat
                 await tab.type(f"{PHRASE}{TAB}{PHRASE}{ENTER}")
                 await tab.says("Back up your keys")
                 await tab.press("form[action='/setup/skip/backup'] button")
-                await tab.says("Continue without an account")
+                await tab.says("Before your first recording")
                 await tab.press("form[action='/setup/finish'] button")
                 await tab.says("Newest sessions")
             await stop()

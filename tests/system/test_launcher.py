@@ -37,7 +37,7 @@ async def test_launcher_sets_up_signs_in_quits_and_unlocks(kind: str, tmp_path: 
             async with launched(home, tab, tmp_path):
                 await set_up(tab, tmp_path / "saved")
             await tab.show(await tab.run("return location.origin + '/keys'"))
-            await tab.says("Export the keys")  # only an account may, so the launcher signed in with it
+            await tab.says("Code from your authenticator app")  # so the launcher signed in with the account
 
             await tab.press("a[href='/quit']")
             await check_page(tab, "Quitting stops")
@@ -100,7 +100,8 @@ async def set_up(tab: Browser, saved: Path) -> None:
     await tab.press("[name=passphrase]")
     await tab.type(f"{PHRASE}{ENTER}")
 
-    await check_page(tab, "Create your account")
+    await check_page(tab, "Before your first recording")
+    await tab.press(label="Create an account (optional)")
     secret = await tab.run("return document.getElementById('totp').textContent")
     await tab.press("[name=name]")
     await tab.type(f"ann{TAB}{PHRASE}{TAB}{PHRASE}")

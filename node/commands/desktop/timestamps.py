@@ -4,7 +4,6 @@ import argparse
 import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 import trio
 
@@ -13,7 +12,7 @@ from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.recording.failures import explained_failures
-from node.sessions.timestamps.files import TimestampFiles
+from node.sessions.timestamps.files import TimestampFiles, authority_hosts
 from node.text.console import Console, format_count, is_in_background
 
 if TYPE_CHECKING:
@@ -28,7 +27,7 @@ def ask_once(home: Home, console: Console) -> None:
     config = home.config()
     if not (config.timestamps == "ask" and console.is_live and sys.stdin.isatty()) or is_in_background():
         return
-    hosts = " and ".join(urlsplit(url).hostname or url for url in _authorities(config))
+    hosts = " and ".join(authority_hosts(config))
     console.say("Independent timestamps prove to others that a recording existed at a certain time.")
     console.say(f"Lucid would send hashes, never content, to {hosts}.")
     console.say("The requests go through Tor and leave it by an exit, which can see when they are made.")

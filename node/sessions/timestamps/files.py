@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
+from urllib.parse import urlsplit
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
@@ -182,6 +183,11 @@ class TimestampFiles:
                 durable.sync(directory.parent)
         with suppress(FileExistsError):
             durable.create(file, data)
+
+
+def authority_hosts(settings: TimestampSettings) -> list[str]:
+    """Return the distinct hosts of the configured authorities."""
+    return [*dict.fromkeys(urlsplit(url).hostname or url for url in settings.timestamp_authorities.split())]
 
 
 def _list_files(directory: Path, pattern: str) -> list[Path]:

@@ -28,12 +28,11 @@ from node.sessions.deletions.queries import read_deleted
 from node.sessions.protection import ProtectionTotals
 from node.sessions.storage.own_lease import OwnLease
 from node.web.accounts import Scope
-from node.web.auth import Authenticated, Form, needs
+from node.web.auth import Authenticated, Form, confirms_with_passphrase, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.folders import backup_places, browse
 from node.web.forms.state import refused_form
-from node.web.owner_check import confirms_with_passphrase
 from node.web.rendering import localizer_of, page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.sections import group_forms

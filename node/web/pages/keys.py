@@ -28,10 +28,11 @@ from node.sessions.keys.key_restore_test import FAULTS_MAX, load_key_test
 from node.wallet.keyring import forget_passphrase, is_remembered
 from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, requires_totp
+from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.login import PASSPHRASE_CHECKS
+from node.web.owner_check import requires_owner
 from node.web.rendering import download_headers, page, restart_page, see_other
 from node.web.request_log import logs
 from pipeline.proofs.fingerprint import fingerprint
@@ -71,7 +72,7 @@ async def _check_repeated_passphrase(sent: Form) -> None:
         needs(Scope.OPERATE),
         needs(Scope.WATCH),
         Depends(_check_repeated_passphrase),
-        requires_totp,
+        requires_owner,
         logs("export keys"),
     ],
 )
@@ -92,7 +93,7 @@ async def export_keys(ask: DaemonClientDep, sent: Form) -> Response:
         needs(Scope.OPERATE),
         needs(Scope.WATCH),
         Depends(_check_repeated_passphrase),
-        requires_totp,
+        requires_owner,
         logs("keys change-passphrase"),
     ],
 )
@@ -130,8 +131,9 @@ async def check_keys(ask: DaemonClientDep, sent: Form) -> Response:
     return see_other("/keys#drill")
 
 
-@router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), requires_totp, logs("rotate keys")])
+@router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), requires_owner, logs("rotate keys")])
 async def rotate_keys(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Rotate the master key or the account key, given the vault's passphrase."""
-    await ask(ROTATE_KEYS, RotateKeysArguments(passphrase=sent["passphrase"], account=sent["what"] == "account"))
+    phrase = sent["vault"] or sent["passphrase"]  # the field's released name
+    await ask(ROTATE_KEYS, RotateKeysArguments(passphrase=phrase, account=sent["what"] == "account"))
     return restart_page(request, "/keys")

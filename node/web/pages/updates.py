@@ -11,9 +11,10 @@ from node.home.data_directory import Home
 from node.updates.preferences import request_update, unpin_version
 from node.updates.status import update_status
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, requires_totp
+from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
+from node.web.owner_check import requires_owner
 from node.web.rendering import see_other
 from node.web.request_log import logs
 
@@ -40,7 +41,7 @@ def _set_preference(home: Home, what: str) -> None:
     "/updates",
     dependencies=[
         needs(Scope.OPERATE),
-        requires_totp,
+        requires_owner,
         logs("control updates", "now", "pin", "unpin"),
         forms_on("/updates"),
     ],

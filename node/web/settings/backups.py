@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import trio
 from blake3 import blake3
-from fastapi import APIRouter, Depends, Request
+from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.backup.calls import BACKUPS, BackupsArguments
@@ -27,13 +27,13 @@ from node.home.settings_file import SettingsEdit
 from node.jobs.start_at_login import disable_login_start, enable_login_start, unlock_at_login
 from node.text.value_parsers import line
 from node.wallet.passphrases import open_typed, vault_bytes
-from node.web.auth import OPERATOR, Authenticated, Form
+from node.web.auth import OPERATOR, Authenticated, Form, confirms_with_passphrase
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.folders import disk_label, picked_folder
 from node.web.forms.refusals import about_field, field_error
 from node.web.login import PASSPHRASE_CHECKS
-from node.web.owner_check import check_owner, confirms_with_passphrase
+from node.web.owner_check import check_owner, requires_owner
 from node.web.pages.i18n import translatable
 from node.web.rendering import see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
@@ -176,7 +176,7 @@ async def rename_backup_destination(ask: DaemonClientDep, sent: Form) -> Respons
     return see_other("/backups")
 
 
-@router.post("/retire", dependencies=[Depends(check_owner), logs("backup retire")])
+@router.post("/retire", dependencies=[requires_owner, logs("backup retire")])
 async def retire_backup_destination(ask: DaemonClientDep, sent: Form) -> Response:
     """Stop using a destination, or forget one that no longer exists."""
     await ask.run_in_thread(lambda home: retire_destination(home, sent["name"], destroyed="destroyed" in sent))

@@ -34,7 +34,7 @@ HARMLESS: Final = frozenset(
         "search_languages",
     }
 )
-"""The settings that need no TOTP code. Any other, including one added later, may expose or delete something."""
+"""The settings that need no confirmation. Any other, including one added later, may expose or delete something."""
 SECRET: Final = frozenset({"alerts_webhook", "tor_bridges", "tron_nodes"})
 """The settings that are never shown, because their values may contain a password or an API key."""
 LOCKED: Final = frozenset({"store_at"})

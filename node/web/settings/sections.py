@@ -11,9 +11,10 @@ from node.home.data_directory import Home, notify_socket
 from node.home.settings import READ_AT_EACH_USE, SETTINGS, Config, TextFormat
 from node.home.settings_file import is_editable, settings_version
 from node.web.accounts import Scope, Visitor
-from node.web.auth import OPERATOR, Authenticated, Form, check_totp, requires_login
+from node.web.auth import OPERATOR, Authenticated, Form, requires_login
 from node.web.daemon_client import DaemonClient, DaemonClientDep
 from node.web.errors import forms_on
+from node.web.owner_check import check_owner
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.settings.editing import HARMLESS, LOCKED, SECRET, changes_in, describe_changes, prepare_edit
@@ -71,7 +72,7 @@ async def save_section(request: Request, ask: DaemonClient, who: Visitor, sent: 
     add_log_details(request, changed=describe_changes(changes))
     edit = await ask.run_in_thread(prepare_edit, changes, sent["version"])
     if not changes.keys() <= HARMLESS:
-        await check_totp(request, who, sent)
+        await check_owner(request, who, sent)
     if changes:
         await ask.run_in_thread(lambda _home: edit.save())
 

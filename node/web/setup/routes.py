@@ -20,6 +20,7 @@ from node.web.forms.refusals import refusals_of
 from node.web.forms.state import RefusedForm
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
+from node.web.settings.timestamps import hosts_to_ask_about
 from node.web.setup.restoring import RestoreSource
 from node.web.setup.steps import SetupStep, SetupSteps
 
@@ -68,12 +69,15 @@ async def step_page(request: Request, error: CommandError | None = None, link: s
         "totp_secret": steps.totp_secret,
         "totp_uri": otpauth("operator", steps.totp_secret),
         "recovery_codes": steps.recovery_codes,
+        "has_key_backup": steps.has_key_backup,
         "restoration": steps.restoration,
         "is_interrupted": steps.home.interrupted_restore() is not None,
         "link": link,
     }
     if steps.step in {SetupStep.CREATE, SetupStep.UNLOCK}:
         values["may_restore"] = await trio.to_thread.run_sync(steps.may_restore)
+    if steps.step in {SetupStep.TIMESTAMPS, SetupStep.CODES}:
+        values["timestamp_hosts"] = await trio.to_thread.run_sync(hosts_to_ask_about, steps.home)
     if steps.step is SetupStep.RESTORE:
         values |= await trio.to_thread.run_sync(restore_picker, request.query_params.get("folder"))
     if steps.step is SetupStep.RESTORING and steps.restoration and steps.restoration.result:
@@ -132,7 +136,7 @@ async def check_key_backup(request: Request, sent: Form) -> Response:
     return see_other("/setup")
 
 
-@router.post("/setup/account", dependencies=[_at(SetupStep.ACCOUNT), logs("create account")])
+@router.post("/setup/account", dependencies=[_at(SetupStep.TIMESTAMPS), logs("create account")])
 async def create_account(request: Request, sent: Form) -> Response:
     """Create the operator account."""
     create = _steps(request).create_account
@@ -143,14 +147,14 @@ async def create_account(request: Request, sent: Form) -> Response:
 @router.post("/setup/skip/backup", dependencies=[_at(SetupStep.BACKUP), logs("skip key backup")])
 async def skip_key_backup(request: Request) -> Response:
     """Continue without a checked backup. The Keys page asks for one later."""
-    _steps(request).step = SetupStep.ACCOUNT
+    _steps(request).step = SetupStep.TIMESTAMPS
     return see_other("/setup")
 
 
-@router.post("/setup/finish", dependencies=[_at(SetupStep.ACCOUNT, SetupStep.CODES), logs("finish setup")])
-async def finish_setup(request: Request) -> Response:
+@router.post("/setup/finish", dependencies=[_at(SetupStep.TIMESTAMPS, SetupStep.CODES), logs("finish setup")])
+async def finish_setup(request: Request, sent: Form) -> Response:
     """Start the daemon, with or without an account."""
-    await trio.to_thread.run_sync(_steps(request).finish)
+    await trio.to_thread.run_sync(_steps(request).finish, sent["timestamps"])
     return see_other("/setup")
 
 

@@ -15,6 +15,7 @@ from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_b
 from node.wallet.sign_in_factors import new_totp_secret
 from node.wallet.vault import Secrets, WrongPassphraseError, is_vault
 from node.web.accounts import Accounts
+from node.web.settings.timestamps import save_answer
 from node.web.setup.background import BackgroundDaemon
 from node.web.setup.restoring import RestoreAttempt, RestoreSource
 
@@ -24,7 +25,7 @@ class SetupStep(StrEnum):
 
     CREATE = "create"
     BACKUP = "backup"
-    ACCOUNT = "account"
+    TIMESTAMPS = "timestamps"
     CODES = "codes"
     UNLOCK = "unlock"
     RESTORE = "restore"
@@ -41,6 +42,7 @@ class SetupSteps:
         self.step = first
         self.totp_secret = new_totp_secret()
         self.recovery_codes = list[str]()
+        self.has_key_backup = False
         self.restoration: RestoreAttempt | None = None
         self._keys: tuple[bytes, Secrets] | None = None
         """The new vault's passphrase and content, until the daemon has been started with them."""
@@ -82,7 +84,8 @@ class SetupSteps:
             )
         if faults := check_export(self.home, "uploaded", exported, secrets, ()).faults:
             raise CheckFailedError(f"{faults[0]}: download the backup again")
-        self.step = SetupStep.ACCOUNT
+        self.has_key_backup = True
+        self.step = SetupStep.TIMESTAMPS
 
     def create_account(self, name: str, typed: str, again: str, code: str) -> None:
         """Create the operator account with which the launcher signs in from now on."""
@@ -92,8 +95,9 @@ class SetupSteps:
         self.recovery_codes = accounts.new_recovery_codes(name)
         self.step = SetupStep.CODES
 
-    def finish(self) -> None:
-        """Start the daemon with the new keys."""
+    def finish(self, timestamps: str = "") -> None:
+        """Store the answer about timestamps, if there is one, and start the daemon with the new keys."""
+        save_answer(self.home, timestamps)
         self._start(self._new_keys()[0])
 
     def unlock(self, typed: str, *, remember: bool = False) -> None:

@@ -22,6 +22,7 @@ def render(template: str, role: str = "operator", **values: Any) -> str:
         "query": "",
         "form_state": FormState(),
         "has_network": True,
+        "takes_passphrase": lambda: False,
         "peer_names": PeerNames(Path("/nonexistent")),
     }
     return TEMPLATES.get_template(template).render(known | values)

@@ -5,11 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from node.exits import UsageError
 from node.home.data_directory import Home
 from node.wallet.new_home import create_home
 from node.wallet.sign_in_factors import new_totp_secret
 from node.wallet.vault import Secrets, seal_vault
 from node.web.auth import RequestRateLimiter
+from node.web.settings.timestamps import hosts_to_ask_about, save_answer
 from tests.node.web.clients import PHRASE, Operator, new_code, served, signed_in
 
 pytestmark = pytest.mark.component
@@ -46,6 +48,51 @@ async def test_disk_is_added_and_retired_with_the_passphrase(owner: Operator) ->
     assert (await owner.post("/settings/backups/retire", {"name": "Blue", "vault": PHRASE}))[0] == 303
     assert owner.home.config().backup_to == ""
     assert not any(PHRASE.encode() in file.read_bytes() for file in owner.home.path.rglob("*") if file.is_file())
+
+
+@pytest.mark.parametrize(
+    ("address", "form", "key"),
+    [
+        ("/settings", {"section": "reaching-tor", "tor_proxy": "http://127.0.0.1:9"}, "tor_proxy"),
+        ("/settings/alerts", {"alerts_webhook": "http://127.0.0.1:9/"}, "alerts_webhook"),
+    ],
+)
+async def test_settings_take_the_passphrase_only_locally_and_without_an_account(
+    owner: Operator, address: str, form: dict[str, str], key: str
+) -> None:
+    async def saved_with(vault: str) -> str:
+        await owner.post(address, form | {"vault": vault, "code": ""})
+        return str(getattr(owner.home.config(), key))
+
+    assert [await saved_with(""), await saved_with("misremembered")] == ["", ""]
+    owner.client.app.state.has_onion = True
+    assert await saved_with(PHRASE) == ""
+    owner.client.app.state.has_onion = False
+    owner.accounts.add("ann", "operator", PHRASE.encode(), owner.secret)
+    assert await owner.sign_in(new_code(owner.home, owner.secret)) == 303
+    assert await saved_with(PHRASE) == ""
+    owner.accounts.remove("ann")
+    await owner.client.post(f"/link/{owner.accounts.create_local_link()}")
+    assert await saved_with(PHRASE) == form[key]
+
+
+async def test_keys_need_the_right_passphrase(owner: Operator) -> None:
+    form = {"vault": "misremembered", "passphrase": PHRASE, "again": PHRASE}
+    for address in ("/keys/export", "/keys/passphrase", "/keys/rotate"):
+        status, page = await owner.post(address, form)
+        assert (status, "passphrase is wrong" in page) == (403, True), address
+    assert owner.node.asked == []
+
+
+def test_only_the_first_answer_about_timestamps_needs_no_confirmation(tmp_path: Path) -> None:
+    create_home(home := Home(tmp_path / "home"), None)
+    with pytest.raises(UsageError, match="on or off"):
+        save_answer(home, "ask")
+    save_answer(home, "")
+    assert hosts_to_ask_about(home)
+    save_answer(home, "off")
+    save_answer(home, "on")
+    assert (home.config().timestamps, hosts_to_ask_about(home)) == ("off", [])
 
 
 async def test_passphrase_stands_in_for_a_code_nowhere_else(owner: Operator) -> None:

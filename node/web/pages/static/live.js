@@ -54,7 +54,8 @@
     const answer = await request("/api/v1/desks")
     if (!answer) return
     const questions = ({ asks = [], guest_list = [] }) => [...asks, ...guest_list.filter(guest => guest.state === "waiting")]
-    waiting = (await answer.json()).desks.flatMap(questions).length
+    const { desks } = await answer.json()
+    waiting = desks.reduce((count, desk) => count + questions(desk).length + (desk.unread ?? 0), 0)
     document.title = (waiting ? `(${waiting}) ` : "") + title
     const link = Object.assign(document.createElement("a"), { href: "/remote", textContent: waits.dataset.says })
     if (!waiting || location.pathname === "/remote") waits.replaceChildren()
