@@ -395,11 +395,6 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "Agree with the other members on a second network for further members or recordings.",
             "/network",
         ),
-        "network.none": Advice(
-            "This computer has joined no network, so only backups protect its recordings.",
-            "If you want other members to keep copies, join a network.",
-            "/settings/network",
-        ),
         "peers.none": Advice(
             "No other member of the network can be reached.",
             "The details say why. Check that this computer and the others are online. "

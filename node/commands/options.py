@@ -21,6 +21,10 @@ CommandHandler = Callable[[argparse.Namespace, Home, Console], int]
 """The function that runs a command and returns its exit code."""
 _FromArguments = Callable[[argparse.Namespace], str | None]
 GLOBAL_OPTIONS: Final = "global options"
+_HOW_TO_STOP: Final = (
+    ": `lucid-node shares stop` ends sharing, `lucid-node quit` stops the node, "
+    "and Ctrl-C or Stop on the indicator ends a recording"
+)
 SESSION_HELP: Final = "a session ID, a unique prefix of one, or `last` for the newest session"
 _PASTED: Final = ("LINK|FILE", "FILE|TEXT", "LINK", "INVITATION", "CODE")
 """The metavars of the arguments that take a link or a code."""
@@ -235,6 +239,7 @@ class CommandParser(argparse.ArgumentParser):
         choices = [str(choice) for choice in action.choices]
         suggestion = value_parsers.suggest(str(value), choices)
         if action is self._command_action:
+            suggestion = _HOW_TO_STOP if value == "stop" and self.name == self.prog else suggestion
             raise argparse.ArgumentError(None, f"unknown command {value!r}{suggestion}")
         raise argparse.ArgumentError(action, f"{value!r} is not one of {', '.join(choices)}{suggestion}")
 

@@ -35,12 +35,6 @@ def membership(home: Home) -> Iterator[Finding]:
             carrier_of(home, terms)
     except CommandError as error:
         yield Finding("network.invalid", str(error), stops=True)
-        return
-    if terms is None:
-        yield Finding(
-            "network.none",
-            "this node has joined no network, which is optional: `lucid-node network join FILE` joins one",
-        )
 
 
 def tor(home: Home) -> Iterator[Finding]:

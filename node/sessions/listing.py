@@ -3,12 +3,13 @@
 import heapq
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from itertools import islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict, cast
 
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import CommandError, UnavailableError
@@ -23,7 +24,7 @@ from node.sessions.onchain.former_rows import anchoring_networks
 from node.sessions.protection import KnownBackups, Protection
 from node.sessions.read_home import open_for_reading
 from node.sessions.recording.journal_lock import is_recording
-from node.sessions.records import HOLDS, newest
+from node.sessions.records import HOLDS, load, newest
 from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary, overlaps
 from node.store.chunks.files import ChunkFiles
@@ -31,6 +32,7 @@ from node.store.reading import Reader, has_store
 from node.text.ordinary_text import fold_text
 from pipeline.clock import wall_ms
 from pipeline.proofs.deletion import DeletionJson, deletion_to_json
+from pipeline.proofs.extent import joined_gaps, recorded_ms
 
 if TYPE_CHECKING:
     from node.wallet.vault import Secrets
@@ -101,6 +103,14 @@ class SessionList(NamedTuple):
     """Whether their labels and notes could be read."""
     has_local: bool
     """Whether this node stores any session, matching or not."""
+
+
+class SessionExtent(NamedTuple):
+    """The length of a closed session and the number of its gaps, as the player shows them, and that of its guests."""
+
+    length_ms: int
+    gaps: int
+    guests: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,6 +203,25 @@ def list_sessions(local: LocalSessions, wanted: Selection, unlock: Unlock | None
             return annotations
 
         return _list(local, reader, lookup, wanted)
+
+
+def extents_of(local: LocalSessions, rows: Sequence[ListedSession]) -> list[SessionExtent | None]:
+    """Return the extent of each listed session that is closed and on this device. Blocks; raises CommandError."""
+    if not any(row["ended"] for row in rows):
+        return [None] * len(rows)
+    with open_for_reading(local.records) as reader:
+        return [_extent(reader, _id(row["session"])) for row in rows]
+
+
+def _extent(reader: Reader, session: SessionId) -> SessionExtent | None:
+    with suppress(MalformedError):  # `doctor` reports damaged records, and the other sessions must still be listed
+        if (records := load(reader, session, with_heads=False)) and (manifest := records.manifest):
+            return SessionExtent(
+                recorded_ms(records.opening, records.chunks, manifest.ended),
+                len(joined_gaps(manifest.gaps)),
+                len({guest.key for guest in manifest.participants}),
+            )
+    return None
 
 
 def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: Selection) -> SessionList:

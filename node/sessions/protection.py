@@ -22,7 +22,7 @@ from node.sessions.records import all_summary_rows, newest, sessions_in
 from node.sessions.replicas.placement import DOSSIERS, STANDING, stored_replication
 from node.sessions.replicas.replication_status import TOTALS, read_standing, read_totals
 from node.store.reading import Reader
-from node.text.console import format_time
+from node.text.console import format_local_time
 from node.wallet.vault import needs_passphrase
 
 Level = Literal["replicated", "backed_up", "unconfirmed", "unprotected"]
@@ -154,7 +154,7 @@ def describe_protection(protection: Protection) -> str:
     """Say in a few words how a session is protected."""
     if protection["backups"]:
         copies = " and ".join(
-            f"{copy.get('label', copy['place'])} ({format_time(copy['made'])})" for copy in protection["backups"]
+            f"{copy.get('label', copy['place'])} ({format_local_time(copy['made'])})" for copy in protection["backups"]
         )
         return f"backed up at {copies}"
     if protection["level"] == "replicated":

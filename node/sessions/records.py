@@ -167,13 +167,13 @@ def _decode_records(
     )
 
 
-def load(reader: RowSource, session: SessionId) -> SessionRecords | None:
+def load(reader: RowSource, session: SessionId, *, with_heads: bool = True) -> SessionRecords | None:
     """Return a session's records, or None if there is no such session. Raises MalformedError if they are damaged."""
     opening = reader.get("sessions", (session,))
     if opening is None:
         return None
     rows = [value for _, value in reader.scan("chunks", (session,))]
-    heads = [value for _, value in reader.scan("heads", (session,))]
+    heads = [value for _, value in reader.scan("heads", (session,))] if with_heads else []
     return _decode_records(opening, reader.get("manifests", (session,)), rows, heads)
 
 

@@ -313,6 +313,11 @@ def format_count(count: int, singular: str, several: str = "") -> str:
     return f"{count:,} {singular if count == 1 else several or singular + 's'}"
 
 
+def format_local_time(ms: int) -> str:
+    """Format a Unix time in milliseconds in this computer's time zone, in which the web UI shows it too."""
+    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(ms / 1000))
+
+
 def format_time(ms: int) -> str:
     """Format a Unix time in milliseconds as UTC, to the second."""
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(ms / 1000))

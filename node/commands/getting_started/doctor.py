@@ -61,6 +61,8 @@ def _diagnose(args: argparse.Namespace, home: Home, console: Console) -> int:
             continue
         if name == "backup" and _has_no_backup(home):
             console.say("  none  backup: none is configured; see `lucid-node backup --help`")
+        elif name == "network" and not home.network.exists():
+            console.say("  none  network: this node has joined none, which is optional")
         elif name == "display" and (command := command_without_consent(home)):
             console.say(f"  ok    display: on Wayland, the desktop will ask for your consent when you run `{command}`")
         else:

@@ -42,7 +42,7 @@ from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_
 from node.sessions.storage.own_lease import describe_own_lease
 from node.store.compaction import should_compact
 from node.text.amounts import format_coins
-from node.text.console import Console, format_count, format_time, size
+from node.text.console import Console, format_count, format_local_time, size
 from node.volunteering.explanations import describe_handover, describe_refusals, describe_stalled_repairs
 
 LOW_BYTES: Final = 1_000_000_000
@@ -362,7 +362,7 @@ def _sessions(status: NodeStatus, backups: KnownBackups) -> Iterator[str]:
         yield from (f"refused    {line}" for line in describe_refusals(status.get("refusals", {}), status["node"]))
     for row in status["newest"]:
         copies = _copies(row, backups.protection(row), has_network=has_network)
-        yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {copies}"
+        yield f"  {row['session'][:12]}  {format_local_time(row['started'])}  {row['state']:<10}  {copies}"
 
 
 def _copies(row: SessionRow, protection: Protection | None, *, has_network: bool) -> str:
@@ -420,7 +420,7 @@ def _disk_usage_lines(status: StoredStatus) -> Iterator[str]:
 
 def _backup_lines(status: NodeStatus) -> Iterator[str]:
     if (backup := status["backup"]) is not None:
-        made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
+        made = f"{format_local_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
         is_incomplete = backup["trouble"] and "backup.failed" not in status["backup_warnings"]
         faults = f"; it is incomplete: {backup['trouble']}" if is_incomplete else ""
         yield f"backup     {backup['late'] or made + faults}"

@@ -7,7 +7,6 @@ available. The command never prompts, because listing sessions needs no keys. Th
 import argparse
 from collections.abc import Iterator
 from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from consensus.ids import Millis
@@ -24,10 +23,10 @@ from node.sessions.calls import (
     SessionAnchors,
     SessionHoldRelease,
 )
-from node.sessions.listing import ListedSession, list_sessions
+from node.sessions.listing import ListedSession, SessionExtent, extents_of, list_sessions
 from node.sessions.local import LocalSessions
 from node.sessions.protection import describe_protection
-from node.text.console import Console, format_count, format_time, size
+from node.text.console import Console, clock, format_count, format_local_time, size
 
 if TYPE_CHECKING:
     from node.wallet.vault import Secrets
@@ -47,10 +46,10 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
     has_network = home.network.exists()
     if rows:
         columns = f"{'copies':>7}{'sealed':>12}  chain" if has_network else f"{'sealed':>12}  protection"
-        console.say(f"{'session':<14}{'started':<25}{'state':<11}{'chunks':>7}{columns}")
+        console.say(f"{'session':<14}{'started':<26}{'state':<11}{'length':>8}{'guests':>8}{columns}")
     if not console.as_json:
-        for line in chain.from_iterable(_lines(row, has_network=has_network) for row in rows):
-            console.say(line)
+        for row, extent in zip(rows, extents_of(LocalSessions.of(home), rows), strict=True):
+            console.say(*_lines(row, extent, has_network=has_network))
     if not rows:
         console.say(
             "No sessions yet: `lucid-node record` creates one."
@@ -114,7 +113,7 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _format_block(block: int | None, time_ms: int | None) -> str:
-    return "–" if block is None or time_ms is None else f"{block} ({format_time(Millis(time_ms))})"
+    return "–" if block is None or time_ms is None else f"{block} ({format_local_time(Millis(time_ms))})"
 
 
 def _format_storage(storage: ChainStorage) -> str:
@@ -134,26 +133,29 @@ def _format_storage(storage: ChainStorage) -> str:
     return ", ".join(parts)
 
 
-def _lines(row: ListedSession, *, has_network: bool) -> Iterator[str]:
+def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: bool) -> Iterator[str]:
     """Yield a session's table row, followed by its annotations."""
-    started = "" if row["started"] is None else format_time(row["started"])
+    started = "" if row["started"] is None else format_local_time(row["started"])
     protection = row["protection"]
     figures = where = ""
     if protection is not None:
         copies = f"{row['copies']:>5}/{row['copies_wanted']}" if has_network else ""
-        figures = f"{row['chunks']:>7}{copies}{size(row['bytes_out'] or 0):>12}"
+        length, guests = ("", "") if extent is None else (clock(extent.length_ms / 1000), str(extent.guests))
+        figures = f"{length:>8}{guests:>8}{copies}{size(row['bytes_out'] or 0):>12}"
         where = describe_protection(protection)
     state = _on_chain(row["chain"]) if has_network else where
     former = [f"anchors on {name}" for name in row["former_networks"] or ()]
-    columns = f"{figures:<{26 if has_network else 0}}  {'; '.join(filter(None, [state, *former]))}"
-    yield f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{columns}".rstrip()
+    columns = f"{figures:<{35 if has_network else 0}}  {'; '.join(filter(None, [state, *former]))}"
+    yield f"{row['session'][:12]:<14}{started:<26}{row.get('recorder') or row['state']:<11}{columns}".rstrip()
+    if extent is not None and extent.gaps:
+        yield f"  {format_count(extent.gaps, 'gap')}"
     if row["device"]:
         yield f"  device {row['device']}"
     if has_network and protection is not None and protection["backups"]:
         yield f"  {where}"
     if (gone := row["deletion"]) is not None:
         why = f": {gone['reason']}" if gone["reason"] else ""
-        yield f"  deleted at {format_time(gone['at'])} by its {gone['cause']}{why}"
+        yield f"  deleted at {format_local_time(gone['at'])} by its {gone['cause']}{why}"
     if row["missing"]:
         yield f"  {row['missing']} of {format_count(row['chunks'] or 0, 'chunk')} not on this disk"
     if row["owed"] and row["copies"]:
@@ -171,7 +173,7 @@ def _annotation_lines(row: ListedSession) -> Iterator[str]:
         yield f"  {_format_released_hold(hold)}"
     for note in row["notes"] or ():
         first, *rest = note["text"].split("\n")
-        yield f"  note  {format_time(Millis(note['at']))}  {first}"
+        yield f"  note  {format_local_time(Millis(note['at']))}  {first}"
         yield from (" " * 33 + line for line in rest)
 
 
@@ -180,17 +182,17 @@ def _format_released_hold(hold: SessionHoldRelease) -> str:
     whose = f" ({hold['reason']})" if hold["reason"] else ""
     by = f" by {hold['released_by']}" if hold["released_by"] else ""
     why = f": {hold['release_reason']}" if hold["release_reason"] else ""
-    return f"hold{whose} released at {format_time(hold['released_at'])}{by}{why}"
+    return f"hold{whose} released at {format_local_time(hold['released_at'])}{by}{why}"
 
 
 def define_sessions(parser: CommandParser) -> None:
     """Define `lucid-node sessions`."""
     parser.describe(
         not_logged(run_sessions),
-        "Shows each session's state and where it is backed up. In a network, it also shows the number of replicas "
-        "and the state on the chain. A terminal shows the newest "
+        "Shows each session's state, length and number of guests, and where it is backed up. In a network, it also "
+        "shows the number of replicas and the state on the chain. A terminal shows the newest "
         "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
-        "Times are shown in UTC.",
+        "Times are shown in this computer's time zone. The length is that of the player.",
         "The `chain` column, such as `final 18–49–53`, shows the anchoring state and the numbers of the blocks that "
         "contain the session's opening, latest head and closing. `verify` prints slot numbers instead, which are "
         "higher if some slots had no block. `anchors on NAME` marks final anchors from before a `network move`.",

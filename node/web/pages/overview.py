@@ -140,9 +140,7 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool, words: Lang
         of_daemon = [*status_findings(reported, is_isolated=reaches_no_member(home, reported))]
         annotations = annotations_of(home.path, [row["session"] for row in reported["newest"]])
         desks = ask(home.path, DESKS)["desks"]
-    # The page itself says that the node has no network, which is a choice and not a problem.
-    findings = [(name, finding) for name, finding in diagnosis.findings if finding.code != "network.none"]
-    findings += [("daemon", finding) for finding in of_daemon]
+    findings = [*diagnosis.findings, *(("daemon", finding) for finding in of_daemon)]
     seen = {finding.code for _, finding in findings}
     findings += [("daemon", finding) for finding in remembered_findings(home) if finding.code not in seen]
     findings = name_backup_work(findings, diagnosis.stored["failed_work"])

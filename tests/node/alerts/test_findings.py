@@ -135,7 +135,7 @@ def test_missing_restore_test_is_reported(recorded: str, home: Path) -> None:
 
 
 def test_network_membership_findings(home: Path, typed: Typed, request: pytest.FixtureRequest) -> None:
-    assert codes(check_network.membership, home) == {"network.none": False}
+    assert codes(check_network.membership, home) == {}
     request.getfixturevalue("joined")
     assert codes(check_network.membership, home) == {}
     text = (home / "network").read_text()
