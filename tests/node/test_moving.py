@@ -5,16 +5,21 @@ import shutil
 from pathlib import Path
 
 import pytest
+import trio
 
 from consensus.ids import NO_NETWORK
 from node.cli import main
+from node.daemon.chain_retention import AnchorSaver
 from node.moving import switching
 from node.network_spec.membership import joined_network, network_of
 from node.sessions import parts
+from node.sessions.onchain.former_rows import FORMER, evidence_key
+from node.sessions.open_home import open_store
 from node.store.reading import read_only
 from node.wallet.eras import EraKeyFiles
 from tests.node.backup.machines import Machine
 from tests.released.archives import unpack_data
+from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.component
 
@@ -83,6 +88,27 @@ def test_proofs_survive_moves_and_a_restore(member: Machine, session: str, relea
     assert restored.run("export", session, "--anchored", "--with-chunks", "--out", tmp_path / "proof.tar").code == 0
     old = released / "network" / "devnet.network"
     assert member.at("auditor").run("verify", tmp_path / "proof.tar", "--network", old, "--require", "final").code == 0
+
+
+def test_a_restored_directory_has_its_anchors_without_a_node(member: Machine, session: str, tmp_path: Path) -> None:
+    terms = joined_network(member.home)
+    saved = evidence_key(terms.network, bytes.fromhex(session))
+
+    async def run_saver() -> None:
+        async with open_store(member.home) as store, trio.open_nursery() as nursery:
+            nursery.start_soon(AnchorSaver(store, member.home.chain, terms).run)
+            await awaited("saved anchors", lambda: store.peek(FORMER, saved))
+            nursery.cancel_scope.cancel()
+
+    trio.run(run_saver)
+    assert (member.backup().code, member.run("scrub").code) == (0, 0)
+    outcome, restored = member.restore("restored")
+    assert (outcome.code, restored.home.chain.exists()) == (0, False)
+    assert restored.run("export", session, "--anchored", "--out", tmp_path / "proof.tar").code == 0
+    words = "verify", tmp_path / "proof.tar", "--network", member.home.network, "--require", "final"
+    assert member.at("auditor").run(*words).result["closed"] == member.run("verify", session).result["closed"]
+    assert move(member, "--standalone") == 0
+    assert member.run("verify", session, "--require", "final").code == 0
 
 
 def test_sessions_lists_the_anchors_of_a_former_network(member: Machine, session: str) -> None:

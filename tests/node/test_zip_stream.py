@@ -33,6 +33,7 @@ def test_the_bytes_and_their_number_do_not_depend_on_the_pieces():
         assert {(info.date_time, info.external_attr >> 16) for info in opened.infolist()} == {(modified[:6], 0o100644)}
 
 
+@pytest.mark.needs("openjdk")
 def test_java_unpacks_downloads_and_folders_from_a_pipe(tmp_path):
     files = {name.replace("ü", "u"): data for name, data in FILES.items()}  # Java's file names depend on the locale
     download = b"".join(stream_zip((name, [data]) for name, data in files.items()))
@@ -44,6 +45,7 @@ def test_java_unpacks_downloads_and_folders_from_a_pipe(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.needs("openjdk")
 def test_a_member_above_4_gib_can_be_read_both_ways(tmp_path):
     zeros, path = bytes(1 << 24), tmp_path / "large.zip"
     reader = subprocess.Popen(["jar", "t"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
