@@ -1,4 +1,4 @@
-"""Interruptions that do not end a session: a pause requested by the owner, and a suspend of the machine.
+"""Interruptions that do not end a session: a pause, a suspend of the machine, and the wait before a late start.
 
     source ──→ PauseController.source ──→ writer        one per stream; each stream records its own gap
 
@@ -40,6 +40,8 @@ class PauseController:
         self._suspends: list[Suspended] = []
         self._lines: list[_GapInserter] = []
         self._pause: Wording | None = None
+        self.postponed: Wording | None = None
+        """Why no source has started yet. Set it before they run. Only `begin` ends the wait, and `resume` does not."""
         self._changed = trio.Event()
         self._next_poll = trio.CancelScope()
 
@@ -61,6 +63,11 @@ class PauseController:
         """Resume capture."""
         self._change(None)
 
+    def begin(self) -> None:
+        """Let postponed sources start, unless the session is paused."""
+        self.postponed = None
+        self._wake()
+
     def _change(self, reason: Wording | None) -> None:
         self._pause = reason
         self._wake()
@@ -70,7 +77,7 @@ class PauseController:
         self._changed = trio.Event()
 
     async def wait_changed(self) -> None:
-        """Wait until `paused` or `is_quiet` may have changed."""
+        """Wait until `paused`, `is_quiet` or `postponed` may have changed."""
         await self._changed.wait()
 
     async def wait_settled(self) -> None:
@@ -110,11 +117,11 @@ class PauseController:
             line = _GapInserter(send, self.poll, self._clock.now, passed)
             self._lines.append(line)
             try:
-                while reason := await self._capture(capturing, line):
+                is_wanted = await self._wait_for_begin(line)
+                while is_wanted and (reason := await self._capture(capturing, line)):
                     line.start_gap(reason)
                     await self._wait_while(lambda: bool(self._pause))
-                    if self._stop.is_set():
-                        break
+                    is_wanted = not self._stop.is_set()
             except* SourceLostError:
                 await line.close()
                 raise
@@ -123,6 +130,18 @@ class PauseController:
             await line.close()
 
         return going_on
+
+    async def _wait_for_begin(self, line: "_GapInserter") -> bool:
+        """Wait until a postponed source may start. Return False if the session has ended instead."""
+        if self.postponed is None:
+            return True
+        line.start_gap(self.postponed)
+        await self._wait_while(lambda: bool(self.postponed))
+        if (pause := self._pause) and not self._stop.is_set():  # the rest must not pass for the wait
+            await line.close()
+            line.start_gap(pause)
+            await self._wait_while(lambda: bool(self._pause))
+        return not self._stop.is_set()
 
     async def _capture(self, capturing: RestartableSource, line: "_GapInserter") -> Wording | None:
         """Run the source once. Return the reason for the pause that stopped it, or None if it was not paused."""

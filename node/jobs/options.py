@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
-from node.sessions.recording.request import PICK_WINDOW, SOUNDS
+from node.sessions.recording.request import PICK_WINDOW, RECORD_FROM, SOUNDS
 from node.text import value_parsers
 
 RECORD: Final = "record"
@@ -90,6 +90,16 @@ JOB_OPTIONS: Final = (
         metavar="FILE",
         parse=value_parsers.file_name,
         is_single=True,
+    ),
+    JobOption(
+        "record_from",
+        {
+            SHARE: "admission: capture nothing until the first guest is in; "
+            "start: also record while you send the link and wait (default: start)"
+        },
+        description="For `share`: the value of `--record-from`.",
+        choices=RECORD_FROM,
+        parse=str,
     ),
     JobOption(
         "sound",

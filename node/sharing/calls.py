@@ -46,6 +46,12 @@ class UnusedInvitation(TypedDict):
     expires: Time
 
 
+ChatLine = TypedDict(
+    "ChatLine", {"n": int, "at": Time, "from": str, "name": str, "text": str, "notice": NotRequired[bool]}
+)
+"""A line of the chat, as guests receive it. It is `from` a guest's key in hex, or from "owner"."""
+
+
 class DesktopRow(TypedDict):
     """One shared desktop."""
 
@@ -68,6 +74,9 @@ class DesktopRow(TypedDict):
     problem: NotRequired[Annotated[str, "With `reachability`: tor's progress, an outage's cause, a warning, or empty."]]
     missing: NotRequired[Annotated[str, "Why no video is being recorded, or empty."]]
     paused: NotRequired[bool]
+    awaits_guest: NotRequired[Annotated[bool, "Whether nothing is recorded until the first guest is in."]]
+    withheld: NotRequired[Annotated[dict[str, str], "The rights that the desktop's own dialog has left out, and why."]]
+    unread: NotRequired[Annotated[int, "The guests' chat messages since the owner's last, up to 50."]]
     sound: NotRequired[Annotated[bool, "Whether sound is recorded."]]
     files: NotRequired[Annotated[str, "The directory for file transfers."]]
     policy: NotRequired[Annotated[list[str], "The policy in words."]]
@@ -96,7 +105,8 @@ class DeskArguments(TypedDict):
 
     session: Annotated[str, "The session's ID or ID prefix."]
     do: Annotated[
-        str, "`admit`, `refuse`, `allow`, `deny`, `invite`, `end`, `again`, `say`, `stop`, `confirm` or `cancel`."
+        str,
+        "`admit`, `refuse`, `allow`, `deny`, `invite`, `end`, `again`, `say`, `record`, `stop`, `confirm` or `cancel`.",
     ]
     rights: NotRequired[Annotated[list[str], "For `allow` (default: keyboard and mouse) and `deny` (default: all)."]]
     once: NotRequired[Annotated[bool, "For `allow`: grant the rights for one use."]]
@@ -124,7 +134,20 @@ class DeskResult(TypedDict):
     confirmation: NotRequired[GrantConfirmation]
 
 
-DESK_VERBS: Final = ("admit", "refuse", "allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
+DESK_VERBS: Final = (
+    "admit",
+    "refuse",
+    "allow",
+    "deny",
+    "invite",
+    "end",
+    "again",
+    "say",
+    "record",
+    "stop",
+    "confirm",
+    "cancel",
+)
 DESK: Final = DaemonCall(
     "desk",
     DeskArguments,

@@ -52,6 +52,8 @@ class DisplayResizer:
         self._warn = warn
         self._wanted = (0, 0)
         self._requested = trio.Event()
+        self.applied = trio.Event()
+        """Set once the first request has been dealt with."""
 
     def request(self, width: int, height: int) -> None:
         """Ask for the size that fits a window, without blocking. An invalid size is ignored."""
@@ -69,6 +71,7 @@ class DisplayResizer:
                     self._requested.set()
             except NoDisplayError as error:
                 self._warn(f"the desktop keeps its size: {error}")
+            self.applied.set()
             await trio.sleep(INTERVAL_S)
 
     def _apply(self, width: int, height: int) -> bool:

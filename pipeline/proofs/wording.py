@@ -145,6 +145,7 @@ RECORDER: Final = _fixed("lucid-node")
 
 PAUSED: Final = _fixed("paused by its owner")
 PAUSED_AT_TERMINAL: Final = _fixed("paused at the terminal")
+AWAITING_GUEST: Final = _fixed("waiting for the first guest")
 SUSPENDED: Final = _fixed("the machine was suspended")
 HELD_UP: Final = _fixed("the recorder itself was held up")
 TOO_BUSY: Final = _fixed("the machine was too busy to look at the screen")

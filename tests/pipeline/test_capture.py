@@ -14,7 +14,8 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from pipeline.proofs.wording import NO_SCREEN, WINDOW_CLOSED
+from pipeline.child import GRACE_S
+from pipeline.proofs.wording import NO_ANSWER, NO_SCREEN, WINDOW_CLOSED
 from pipeline.sources.capture import (
     LAST_MS,
     START_MS,
@@ -170,7 +171,7 @@ async def test_frames_flushed_after_stop_are_delivered(fake: Fake) -> None:
 
 async def test_process_ignoring_stop_is_killed_and_gap_is_reported(fake: Fake) -> None:
     fake("out(head, picture(1), picture(2).pack()[:9]); signal.pause()")
-    assert summarise(await record(1)) == [b"head0picture1", KILLED]
+    assert summarise(await record(1)) == [b"head0picture1", NO_ANSWER(round(1000 * GRACE_S))]
 
 
 async def test_silent_process_is_restarted(fake: Fake) -> None:

@@ -11,7 +11,7 @@ import trio.testing
 from consensus.ids import Millis
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.pauses import SUSPENDED, PauseController, RestartableSource
-from pipeline.proofs.wording import LOCKED, PAUSED, SHARING_RELEASED, STARTING, X_SILENT
+from pipeline.proofs.wording import AWAITING_GUEST, LOCKED, PAUSED, SHARING_RELEASED, STARTING, X_SILENT
 from pipeline.session import SourceLostError
 from pipeline.stream import Fragment, Gap, Piece
 
@@ -255,3 +255,26 @@ async def test_error_of_a_source_is_never_dropped(pieces: int) -> None:
         send, _receive = trio.open_memory_channel[Piece](math.inf)
         with pytest.RaisesGroup(SourceLostError, flatten_subgroups=True):
             await Machine().breaks.source(failing)(send)
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected", "runs"),
+    [
+        ("pause resume begin", [(0, 30_000, AWAITING_GUEST)], [(30_000, 40_000)]),
+        ("pause begin resume", [(0, 20_000, AWAITING_GUEST), (20_000, 30_000, PAUSED)], [(30_000, 40_000)]),
+        ("pause resume pause", [(0, 40_000, AWAITING_GUEST)], []),
+    ],
+)
+async def test_postponed_source_starts_only_when_it_is_begun_and_not_paused(autojump_clock, steps, expected, runs):
+    machine, ran = Machine(), []
+    breaks = machine.breaks
+    breaks.postponed = AWAITING_GUEST
+
+    async def act():
+        for step in steps.split():
+            await trio.sleep(10)
+            {"pause": lambda: breaks.pause(PAUSED), "resume": breaks.resume, "begin": breaks.begin}[step]()
+        await trio.sleep(10)
+
+    (pieces,) = await machine.play(machine.steady(3, ran), act=act)
+    assert (gaps(pieces, machine.opened), ran) == (expected, runs)

@@ -125,6 +125,15 @@ def test_periodic_keyframe_of_a_shared_desktop_waits_for_a_still_screen(monkeypa
     assert keys == [0, segment.LIVE_KEY_PICTURES, busy + segment.LIVE_KEY_REST_MS // STEP_MS - 1]
 
 
+def test_still_screen_causes_no_keyframe_while_guests_may_type_on():
+    recording = Recording(32, 32)
+    held = segment.KEY_PICTURES + 50
+    recording.encoder.held_until = held * STEP_MS
+    for _ in range(held + 10):
+        recording.step(due=True)
+    assert [number for number, frame in enumerate(recording.frames) if Flag.KEY in frame.flags] == [0, held - 1]
+
+
 @given(st.integers(0, 2**32 - 1), st.lists(st.sampled_from([b"\0", b"\0\0", b"\1", b"\3", b"\xff" * 200])))
 def test_update_survives_the_rules_for_nal_units(serial, pieces):
     region = Region(0, 0, 1, 1)

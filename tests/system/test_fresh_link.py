@@ -5,9 +5,11 @@ import zipfile
 from io import BytesIO
 from urllib.parse import urlencode
 
+import av
 import httpx
 import pytest
 
+from tests.system.homes import typed
 from tests.system.links import folder, unused_home, watch
 from tests.system.programs import program
 from tests.system.waiting import PATIENCE_S
@@ -24,7 +26,9 @@ async def test_desktop_follows_the_window_and_a_folder_makes_the_round_trip(fold
     passphrase = "--passphrase-file", str(folder / "passphrase")
     rights = "--allow", "upload", "--allow", "download"
     settings = {"HOME": str(folder), "XDG_CONFIG_HOME": str(folder), "DISPLAY": ""}
-    async with program(owner, "share", "--fresh", *rights, *passphrase, **settings) as share:
+    async with program(
+        owner, "share", "--fresh", "--record-from", "admission", *rights, *passphrase, **settings
+    ) as share:
         link = await share.until("http://")
         await share.until("The link is reachable now")
         async with program(guest, "connect", link, "--no-browser", *passphrase, **settings) as connect:
@@ -34,6 +38,7 @@ async def test_desktop_follows_the_window_and_a_folder_makes_the_round_trip(fold
                 await page.send_message(b'Z{"width": 1399, "height": 701}')
                 while json.loads(await watch(page, b"M"))[0]["width"] != 1398:
                     pass
+                await watch(page, b"F")
                 query = urlencode({"directory": '["photos", "2026"]', "batch": '"one"'})
                 async with httpx.AsyncClient(base_url=url, trust_env=False, timeout=PATIENCE_S) as browser:
                     stored = await browser.put(f"files/1/a.txt?{query}", content=b"text")
@@ -41,3 +46,6 @@ async def test_desktop_follows_the_window_and_a_folder_makes_the_round_trip(fold
                     archive = await browser.get("files/photos.zip")
                 assert zipfile.ZipFile(BytesIO(archive.content)).read("photos/2026/a.txt") == b"text"
         assert await share.interrupt() == 0
+    await typed(owner, "extract", "last", "--out", str(folder / "video.mp4"), *passphrase)
+    with av.open(folder / "video.mp4") as movie:
+        assert {(frame.width, frame.height) for frame in movie.decode(video=0)} == {(1398, 700)}

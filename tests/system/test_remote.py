@@ -49,7 +49,7 @@ async def admit(tab: Browser) -> None:
     await tab.says("waiting for admission")
     assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
     await tab.press(label="Admit to watch")
-    await tab.says("Permissions of this guest")
+    await tab.says("Message to your guest")
 
 
 async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketConnection, received: Path) -> None:

@@ -245,3 +245,25 @@ async def test_x11_window_is_view_only(home: Path) -> None:
             assert WINDOW_ONLY in str(await typed(home, *words, "--allow", "mouse", expected=2))
             async with program(home, *words) as share:
                 await check_view_only(home, share, (200, 100))
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("remember", [True, False])
+async def test_recording_starts_with_the_first_guest(
+    remember: bool, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with fake_gnome(SMALL) as desktop:
+        desktop.enter(monkeypatch)
+        words = "share", "--record-from", "admission", "--allow", "keyboard", "--allow", "mouse", *unlocking(home)
+        async with program(home, *words) as share:
+            await desktop.owner.agree(remember=remember)
+            link = await share.until("http://")
+            await share.type("who")
+            await share.until("NOT RECORDING YET")
+            async with visiting(home, link) as guest:
+                await guest.may_use("keyboard", "mouse")
+                await guest.play(["m", 300, 400], *CLICK, ["t", "Hello"])
+                await awaited("text", lambda: desktop.typed() == "Hello")
+                assert await share.interrupt() == 0
+    verdict = await typed(home, "verify", "last")
+    assert (verdict["valid"], verdict["complete"]) == (True, True)

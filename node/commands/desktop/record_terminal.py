@@ -20,6 +20,7 @@ from node.sessions.recording.recorder import Recorder, RecordingInput, Recording
 from node.sessions.recording.recovery import Cleanup
 from node.text.console import Console, clock, format_count, size
 from node.wallet.vault import Secrets
+from pipeline.proofs.extent import joined_gaps, waited_ms
 from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest
 from pipeline.proofs.wording import PAUSED_AT_TERMINAL
@@ -130,7 +131,7 @@ def _print_result(result: RecordResult, console: Console) -> None:
         console.say(
             f"Sealed {format_count(manifest.chunk_count, 'chunk')}, {size(figures.sealed)} in, "
             f"{size(figures.written)} out, "
-            f"in {clock((manifest.ended - figures.started) / 1000)}{_pictures(figures)}."
+            f"in {clock((manifest.ended - (figures.first_picture or figures.started)) / 1000)}{_pictures(figures)}."
         )
     else:
         console.say(
@@ -138,8 +139,11 @@ def _print_result(result: RecordResult, console: Console) -> None:
             f"({format_count(manifest.chunk_count, 'chunk')}) "
             "can be verified."
         )
-    for gap in manifest.gaps:
-        console.say(f"Gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
+    if waited := waited_ms(manifest.gaps):
+        console.say(f"Nothing was recorded while it waited {clock(waited / 1000)} for the first guest.")
+    for gap in joined_gaps(manifest.gaps):
+        streams = " and ".join(stream.name.lower() for stream in gap.streams)
+        console.say(f"Gap of {(gap.last - gap.first) / 1000:.1f} s in the {streams}: {gap.reason}")
     incidents = [incident.what for incident in event_incidents(manifest)]
     for incident in incidents:
         if incident != manifest.reason:
@@ -193,7 +197,9 @@ def status_line(recorder: Recorder, *, has_pictures: bool) -> str:
     figures = recorder.figures
     now = recorder.now()
     parts = [clock((now - figures.started) / 1000)]
-    if figures.missing and not recorder.paused:
+    if recorder.awaits_guest:
+        parts.append("NOT RECORDING YET")
+    elif figures.missing and not recorder.paused:
         parts.append(f"NO VIDEO: {figures.missing}")
     elif has_pictures and figures.changed is None:
         parts.append("no video yet")

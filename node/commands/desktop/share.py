@@ -63,7 +63,7 @@ def run_share_request(
     release: Callable[[], None] | None = None,
 ) -> int:
     """Share until the session ends, and return the exit code. The owner's commands are logged under `actor`."""
-    terminal = ShareTerminal(home, console, actor, release)
+    terminal = ShareTerminal(home, console, actor, release, awaits_guest=request.awaits_guest)
     on_invitation = partial(terminal.print_invitation, lasts_s=request.invitation_lasts)
     with terminal:
         result = trio.run(partial(share, home, secrets, request, on_invitation=on_invitation, observer=terminal))
@@ -83,8 +83,8 @@ def define_share(parser: CommandParser) -> None:
         "Lucid's data directory, and in which `sudo` and `su` do not work. They can read and change your files. "
         "The sandbox of --app also hides your files, except for the directory of --files.",
         examples=[
-            "lucid-node share --link",
-            "lucid-node share",
+            "lucid-node share --link --record-from admission",
+            "lucid-node share --record-from admission",
             "lucid-node share --window Firefox",
             "lucid-node share --fresh 1920x1080 --duration 1h",
             "lucid-node share --link --fresh --detach --allow keyboard --allow mouse",
@@ -177,6 +177,6 @@ def define_share(parser: CommandParser) -> None:
     parser.add_argument(
         "--indicator", action="store_true", help="show the on-screen indicator even while no guest is connected"
     )
-    parser.keep_abbreviations("--invitation-lasts", "--link")
+    parser.keep_abbreviations("--invitation-lasts", "--link", "--rdp")
     add_portal_options(parser)
     parser.set_defaults(copy_link=False)  # a terminal shows the link

@@ -39,6 +39,7 @@ allow … once     allow one text or file, or keyboard and mouse until the last 
 allow … for NODE allow it for one guest; `deny … for NODE` works too
 deny             revoke every right at once, or `deny keyboard` and so on
 who              list the guests, including those who are away
+record           start recording now, instead of with the first guest
 say TEXT         write to the guests; the chat is recorded
 invite           invite one more guest; `invite watch` invites an observer
 end NODE         end a guest's visit, even if the guest is away
@@ -46,16 +47,29 @@ again NODE       let a guest join later sessions without an invitation, for 30 d
                  `again NODE 90` for 90 days (at most 730)
 Ctrl-C           end the session"""
 ELSEWHERE: Final = "To manage guests or end the session, use `lucid-node shares`."
+RECORDING_ALREADY: Final = (
+    "The desktop is recorded from now on, also while you send the link. To start with the first guest instead, "
+    "use --record-from admission."
+)
 FOREGROUND_POLL_S: Final = 0.5
 
 
 class ShareTerminal(RecordTerminal, ShareObserver):
     """Prints the progress of a shared session, and lets the owner control it."""
 
-    def __init__(self, home: Home, console: Console, actor: str, release: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self,
+        home: Home,
+        console: Console,
+        actor: str,
+        release: Callable[[], None] | None = None,
+        *,
+        awaits_guest: bool = False,
+    ) -> None:
         """Create the observer. A detached command passes the function that lets its caller go."""
         super().__init__(home, console)
         self._release = release
+        self._awaits_guest = awaits_guest
         self._outage_causes = set[str]()
         self._actor = actor
         self._names = PeerNames(home.names)
@@ -72,10 +86,17 @@ class ShareTerminal(RecordTerminal, ShareObserver):
 
     def on_start(self, session: SessionId) -> None:
         """Print the session's ID. A detached command has no keys that stop it."""
+        if self._awaits_guest:
+            self._console.report(f"Session {session.hex()}", session=session)
+            self.say(
+                "Nothing is recorded until the first guest is in." + " Ctrl-C ends the session." * (not self._release)
+            )
+            return
         if self._release:
             self._console.report(f"Recording session {session.hex()}", session=session)
         else:
             super().on_start(session)
+        self.say(RECORDING_ALREADY)
 
     def say(self, message: str) -> None:
         """Print a sentence."""

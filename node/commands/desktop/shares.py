@@ -45,6 +45,8 @@ def _lines(row: DesktopRow, names: PeerNames) -> Iterator[str]:
         return
     unused = format_count(len(row["invitations"]), "unused link")
     yield f"{short}  display {row['display']}  since {format_time(row['since'])}  {unused}{'  PAUSED' * row['paused']}"
+    if row.get("awaits_guest"):
+        yield "  Nothing is recorded until the first guest is in."
     if "reachability" in row:
         yield f"  {describe_link(row['reachability'], row['problem'])}"
     if row["allowed"]:

@@ -27,6 +27,7 @@ from node.jobs.calls import START_JOB
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
 from node.jobs.start_at_login import unattended_passphrase
+from node.sessions.recording.request import FROM_ADMISSION
 from node.text.console import Console
 from node.wallet.keyring import is_remembered
 from node.wallet.new_home import create_home
@@ -112,7 +113,7 @@ def _create_keys(args: argparse.Namespace, home: Home, console: Console) -> None
 
 def _share(home: Home, daemon: BackgroundDaemon, console: Console) -> int:
     """Have the daemon share the desktop, and wait until the link works or the session ends. Raises CommandError."""
-    arguments = {"command": SHARE, "link": True, "admit": "ask", "copy_link": True}
+    arguments = {"command": SHARE, "link": True, "admit": "ask", "copy_link": True, "record_from": FROM_ADMISSION}
     while (started := daemon.ask(START_JOB, arguments)) is None:
         time.sleep(POLL_S)
     console.say("Sharing is starting. The indicator at the top of the screen has the link and a Stop button.")
@@ -219,6 +220,7 @@ def define_open(parser: CommandParser) -> None:
         "The first time, the browser leads you through creating and backing up your keys, or restores a backup. "
         "Without a terminal, it also asks for the vault's passphrase. `lucid-node quit` stops the node.",
         "With --share, the node shares this desktop by link and asks before it admits a guest. "
+        "The recording starts with that guest. "
         "If there are no keys and no terminal, it creates keys without a passphrase, and the indicator says so.",
         examples=[
             "lucid-node open",

@@ -72,6 +72,8 @@ class Hosting:
     """The user who runs the desktop's programs, if it is another than the recorder's."""
     ignores_quota: bool = False
     """Whether this is a rescue visit, without which the absent owner could not raise the quota."""
+    awaits_guest: bool = False
+    """Whether nothing is captured until the host calls `Recorder.begin`."""
 
 
 async def record(
@@ -182,6 +184,8 @@ class _Recording:
         )
         if hosting is not None:
             options = replace(options, live=True, policy=hosting.policy, baseline=hosting.baseline)
+            if hosting.awaits_guest:
+                self.recorder.await_guest()
         if options.watch_resources is not None and not options.audit:
             raise UsageError(NEEDS_AUDIT)
         return await self.recorder.screen(name, options)
@@ -247,7 +251,7 @@ class _Recording:
         return manifest
 
     async def _stop_after(self, seconds: float, source: RecordingInput) -> None:
-        if source.can_pause:
+        if source.can_pause and not self.recorder.awaits_guest:  # a guest may never come
             await self.recorder.seen.wait()  # measure the duration from the first frame
         await wait_period(seconds)
         self.recorder.stop.set()

@@ -8,7 +8,7 @@
 events:
 
     start, end       the start and end of the session
-    pause, resume    pauses
+    pause, resume    pauses, and the wait for the first guest
     gap              a gap in a stream, from `t` to `until`, with its `reason` and any private `detail`
     clock            the wall clock was set from `was` to `shows`
     rate             the frame rate is limited to `fps` for a `reason`, which is empty when the full rate returns
@@ -138,6 +138,7 @@ class RecordingStats:
     """The reason why no video is being captured at the moment."""
     failure: str = ""
     """The whole message of the failure that ended the session, of which the manifest has only the fixed wording."""
+    first_picture: Millis | None = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -229,11 +230,27 @@ class Recorder:
         self._breaks.pause(reason)
         self._publish_state()
 
+    @property
+    def awaits_guest(self) -> bool:
+        """Whether nothing has been captured yet, because the recording starts with its first guest."""
+        return self._breaks.postponed is not None
+
+    def await_guest(self) -> None:
+        """Capture nothing until `begin`. Call it before `screen`."""
+        self._breaks.postponed = wording.AWAITING_GUEST
+        self._set_missing(wording.AWAITING_GUEST)
+
+    def begin(self) -> None:
+        """End the wait for a guest, if there is one."""
+        if self.awaits_guest:
+            self._breaks.begin()
+            self._missing("the recording is starting")
+
     async def wait_settled(self) -> None:
         """Wait until a pause has taken effect or is over, or the session ends."""
         await self._breaks.wait_settled()
         if self.portal is not None:  # Ctrl-Z stops this process next
-            self.portal.set_paused(is_paused=self.is_quiet)
+            self.portal.set_paused(is_paused=self.is_quiet or self.awaits_guest)
             await self.portal.wait_released()
 
     async def wait_pause_changed(self) -> None:
@@ -325,7 +342,7 @@ class Recorder:
     async def _pause_portal(self, portal: "PortalSession") -> None:
         """Tell the portal session when a pause has taken effect, and when it is over."""
         while True:
-            portal.set_paused(is_paused=self.is_quiet)
+            portal.set_paused(is_paused=self.is_quiet or self.awaits_guest)
             await self.wait_pause_changed()
 
     def fail(self, error: Exception) -> None:
@@ -387,7 +404,7 @@ class Recorder:
         codec = f"H.264 by {encoder.name} in fragmented MP4, {options.fps} fps"
 
         # The portal has already sent a picture, so a lock before the first frame is a gap like any later one.
-        is_patient = self.portal is not None
+        is_patient = self.portal is not None or self.awaits_guest
 
         async def video(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
             nonlocal is_patient
@@ -450,6 +467,7 @@ class Recorder:
     def _on_capture(self, at: Millis, changed: bool) -> None:
         figures = self.figures
         figures.pictures = figures.pictures + 1
+        figures.first_picture = figures.first_picture or at
         self._set_missing("" if self.portal is None else self.portal.interruption)  # the frame may precede it
         if changed:
             figures.changed = at
@@ -488,7 +506,7 @@ class Recorder:
         """Add programs and files to the audit trail until the recording ends, except during a pause."""
 
         def log(kind: str, **fields: object) -> None:
-            if not self.paused or kind == "gap":
+            if not (self.paused or self.awaits_guest) or kind == "gap":
                 self.log_event(kind, **fields)
 
         async with trio.open_nursery() as nursery:
@@ -510,7 +528,7 @@ class Recorder:
             async for data in waiting:
                 await emit(data)
 
-        resumed = False
+        resumed = self.awaits_guest
 
         async def watch(out: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
             async def say(kind: str, **fields: object) -> None:
@@ -534,6 +552,8 @@ class Recorder:
                 await say("pause", reason=self.paused)
 
         await emit(line("start", self.now(), display=display))
+        if resumed:
+            await emit(line("pause", self.now(), reason=wording.AWAITING_GUEST))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(pass_on)
             self._append_audit_line = partial(_send, lines)

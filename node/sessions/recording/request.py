@@ -9,6 +9,9 @@ from node.text.request_fields import check_choices, check_field
 
 PICK_WINDOW: Final = "\0"
 """The value of `window` that lets the owner pick a window in the desktop's dialog. No title can contain it."""
+FROM_ADMISSION: Final = "admission"
+RECORD_FROM: Final = ("start", FROM_ADMISSION)
+"""When the recording of a shared desktop begins."""
 SOUNDS: Final = ("desktop", "mic", "off")
 NEEDS_AUDIT: Final = (
     "programs and files are recorded in the audit trail, which is off: set audit = true under [record] in config.toml, "

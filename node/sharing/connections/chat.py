@@ -7,6 +7,7 @@ from typing import Final
 
 from consensus.ids import Millis
 from node.exits import UsageError
+from node.sharing.calls import ChatLine
 from node.sharing.connections.guests import Guest
 from node.sharing.protocol import SharingMessageKind
 
@@ -29,7 +30,9 @@ class Chat:
     def __init__(self, recipients: Callable[[], Sequence[Guest]], now: Callable[[], Millis]) -> None:
         self._recipients = recipients
         self._now = now
-        self._lines = deque[dict[str, object]](maxlen=REPLAYED_LINES)
+        self.lines = deque[ChatLine](maxlen=REPLAYED_LINES)
+        self.unread = deque[ChatLine](maxlen=REPLAYED_LINES)
+        """The guests' lines that the owner has neither answered nor dismissed."""
         self._count = 0
         self._listeners = list[Callable[[Guest, str], None]]()
 
@@ -51,18 +54,23 @@ class Chat:
     def replay(self, guest: Guest) -> None:
         """Send the recent lines to a guest who has asked for them and is in."""
         if guest.has_chat and guest in self._recipients():
-            for line in self._lines:
+            for line in self.lines:
                 guest.enqueue(SharingMessageKind.CHAT, line)
 
     def post(self, sender: Guest | None, text: str, *, is_notice: bool = False) -> None:
         """Send a line from a guest, or from the owner's side, to everyone. A notice is written by the machine."""
         self._count += 1
-        author = {"from": "owner", "name": ""} if sender is None else {"from": sender.node.hex(), "name": sender.name}
-        line = {"n": self._count, "at": self._now(), **author, "text": text, **({"notice": True} if is_notice else {})}
-        self._lines.append(line)
+        author, name = ("owner", "") if sender is None else (sender.node.hex(), sender.name)
+        line: ChatLine = {"n": self._count, "at": self._now(), "from": author, "name": name, "text": text}
+        self.lines.append(line)
         if sender is not None:
+            self.unread.append(line)
             for listener in self._listeners:
                 listener(sender, text)
+        elif is_notice:
+            line["notice"] = True
+        else:
+            self.unread.clear()
         for guest in self._recipients():
             if guest.has_chat:
                 guest.enqueue(SharingMessageKind.CHAT, line)

@@ -3,7 +3,7 @@
 from typing import Final, NotRequired, TypedDict
 
 from node.control.declaration import DaemonCall, NoFields, Time
-from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
+from node.sharing.calls import ChatLine, DeskArguments, DeskResult, DesktopRow
 
 DESCRIBE: Final = DaemonCall("desk", NoFields, DesktopRow, "Describe the desktop and its guests.")
 OBEY: Final = DaemonCall("obey", DeskArguments, DeskResult, "Execute a command of the owner.")
@@ -34,6 +34,16 @@ class InvitationTexts(TypedDict):
 
 INVITATIONS: Final = DaemonCall("invitations", NoFields, InvitationTexts, "List the unused links or invitations.")
 """Whoever reads a link can use it, so the daemon does not relay this call."""
+
+
+class ChatLines(TypedDict):
+    """The result of `chat`."""
+
+    lines: list[ChatLine]
+
+
+CHAT: Final = DaemonCall("chat", NoFields, ChatLines, "List the recent lines of the chat.")
+"""It is content of the recording, which those who may list the desktops need not be allowed to read."""
 
 
 class DeviceOffer(TypedDict):

@@ -183,6 +183,12 @@ class SharedDesktop:
         text = chat_text(text)
         self.audit("chat", node="owner", text=text)
         self.chat.post(None, text, is_notice=is_notice)
+        self._wake()
+
+    def dismiss_chat(self) -> None:
+        """Note that the owner has read the guests' messages."""
+        self.chat.unread.clear()
+        self._wake()
 
     def suspend(self, *, is_confirming: bool) -> None:
         """Start or stop dropping guests' input while the owner answers a confirmation prompt."""

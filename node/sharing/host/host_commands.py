@@ -31,7 +31,8 @@ from pipeline.proofs.rights import RIGHT_NAMES, Right, known_rights
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
-GRANTS: Final = ("allow", "invite", "again")
+GRANTS: Final = ("allow", "invite", "again", "reply")
+"""`reply` is the indicator's button, which signs the browser in to the web UI."""
 REFUSED: Final = "the owner of the desktop has not admitted you"
 
 
@@ -76,6 +77,8 @@ def parse_command(line: str) -> HostCommand | None:
             return HostCommand(do, node=" ".join(node))
         case ["invite", *how] if how in ([], ["watch"]):
             return HostCommand("invite", watch=bool(how))
+        case ["record"]:
+            return HostCommand("record")
         case ["end", node]:
             return HostCommand("end", node=node)
         case ["again", node, *days] if not days or (len(days) == 1 and days[0].isdecimal()):
@@ -145,6 +148,19 @@ class HostCommandHandler:
         self._on_allow = on_allow
         self._on_executed = on_executed
         self.confirmations = Confirmations[HostCommand](desktop)
+        self.open_chat: Callable[[], None] | None = None
+        """Shows the owner a page on which to write to the guests, if there is one."""
+
+    @property
+    def awaits_guest(self) -> bool:
+        """Whether the recording has not begun yet."""
+        return self._recorder.awaits_guest
+
+    def begin_recording(self) -> None:
+        """Start a recording that has waited for its first guest, and say so."""
+        if self.awaits_guest:
+            self._recorder.begin()
+            self._say("The recording starts when you resume it." if self._recorder.paused else "Recording from now on.")
 
     async def execute(self, order: HostCommand, *, is_relayed: bool = False) -> DeskResult:
         """Execute a command, and return any resulting invitation or confirmation.
@@ -170,7 +186,7 @@ class HostCommandHandler:
             result = await self._carry_out(order)
             has_succeeded = True
         finally:
-            if not is_relayed and order.do not in {"say", "cancel"}:
+            if not is_relayed and order.do not in {"say", "cancel", "reply"}:
                 self._on_executed(order, has_succeeded)
         return result
 
@@ -190,6 +206,12 @@ class HostCommandHandler:
                 return {"invitation": self._invite(Role.OBSERVER if order.watch else Role.CLIENT)}
             case "say":
                 self.desktop.say(order.text)
+            case "record":
+                self.begin_recording()
+            case "reply":
+                assert self.open_chat is not None
+                self.desktop.dismiss_chat()
+                self.open_chat()
             case "end":
                 await self.desktop.end(self._addressee(order).node)
             case "again":
@@ -210,6 +232,8 @@ class HostCommandHandler:
                 "Create an invitation for "
                 f"{'an observer' if order.watch else 'a guest'}?{given}{seen * bool(self.desktop.guests)}"
             )
+        if order.do == "reply":
+            return "Open Lucid in your browser to reply? Your guests can see and use that page."
         if order.do == "admit":
             return f"{self._recipient(order).question} ({order.level or 'with the rights of the session'})."
         if order.do == "again":
@@ -348,6 +372,9 @@ class HostCommandHandler:
             "invitations": [*desktop.guest_list.unused(desktop.now()).values()],
             "missing": grants.missing,
             "paused": grants.is_paused,
+            "awaits_guest": self.awaits_guest,
+            "withheld": {right.value: why for right, why in grants.withheld.items()},
+            "unread": len(desktop.chat.unread),
             "sound": Stream.SOUND in opening.streams,
             "files": str(self._files.folder),
             "policy": [*describe_policy(desktop.policy)] if any(opening.policy) else [],

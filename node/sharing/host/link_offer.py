@@ -17,8 +17,8 @@ COPIED: Final = "The link is copied. Paste it into a message to your guest (Ctrl
 NO_CLIPBOARD: Final = "To copy the link, choose Lucid in the application menu, and then “Sharing”."
 CONNECTING: Final = "Connecting to Tor. The link works once this line has gone."
 UNPROTECTED: Final = (
-    "This session is recorded, and your keys have no passphrase: anyone who can read your files can use them and "
-    "play it. To set one, run “lucid-node keys change-passphrase”."
+    "Your keys have no passphrase: anyone who can read your files can use them and play the recording. "
+    "To set one, run “lucid-node keys change-passphrase”."
 )
 
 

@@ -16,7 +16,16 @@ from node.sharing.connections.guests import Guest
 from node.sharing.host.host_commands import HostCommand, HostCommandHandler
 from node.sharing.host.link_offer import LinkOffer
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
-from node.sharing.indicator.view import ADMISSION, CONFIRMATION, REQUEST, Pointer, SharedArea
+from node.sharing.indicator.view import (
+    ADMISSION,
+    CONFIRMATION,
+    REPLY_BY_COMMAND,
+    REQUEST,
+    ChatView,
+    Pointer,
+    SharedArea,
+    Shortcut,
+)
 from node.tor.reachability import AddressState
 from pipeline.proofs.rights import CONTROL, Right
 
@@ -33,6 +42,9 @@ REUSED: Final = "Someone tried a link that was already used. If that was your gu
 UNREACHABLE: Final = "The link is not reachable, so guests cannot join or return. Lucid keeps trying."
 """It leaves out the cause, which may name paths or bridges, because guests can see the indicator."""
 REACHABLE: Final = "The link is reachable now."
+REPLY_IN_WEB_UI: Final = "To reply, choose Lucid in the application menu."
+STARTS_WITH_GUEST: Final = "The recording starts when you admit a guest. First close what they should not see."
+CHAT_SHOWN: Final = 3
 POINTER_S: Final = 0.03
 """The least time between two moves of the markers."""
 _STATES: Final = {GuestState.INVITED: "has not agreed yet", GuestState.WAITING: "waiting", GuestState.AWAY: "away"}
@@ -76,8 +88,13 @@ class OwnerView:
         self._declining = dict[int, HostCommand]()
         """What cancelling a confirmation means, by its number, if that confirmation is about a request."""
         stop, revoke = (partial(self._submit, HostCommand(word)) for word in ("stop", "deny"))
-        copy = partial(self._send.send_nowait, offer.copy) if offer else lambda: None
-        self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn, on_copy=copy, area=area)
+        shortcuts: dict[Shortcut, Callable[[], None]] = {
+            "copy": partial(self._send.send_nowait, offer.copy) if offer else lambda: None,
+            "record": partial(self._submit, HostCommand("record")),
+            "reply": lambda: self._submit(HostCommand("reply", interactive=self._shared.grants.someone_has_control)),
+            "dismiss": self._shared.dismiss_chat,
+        }
+        self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn, shortcuts=shortcuts, area=area)
 
     @property
     def has_indicator(self) -> bool:
@@ -110,12 +127,16 @@ class OwnerView:
     async def _announce_changes(self) -> None:
         """Announce who connects and disconnects, second uses of links, and the offered link, until cancelled."""
         before, reused, offered = dict[NodeId, Guest](), 0, ""
+        was_waiting = self._orders.awaits_guest
         while True:
             now = {guest.node: guest for guest in self._shared.guests}
             news = [f"{guest.title} has connected." for node, guest in now.items() if node not in before]
             news += [f"{guest.title} has disconnected." for node, guest in before.items() if node not in now]
             if news:
                 self._desktop.announce("guests", " ".join(news))
+            if was_waiting and not self._orders.awaits_guest:
+                self._desktop.announce("recording", "Lucid is recording this session from now on.")
+            was_waiting = self._orders.awaits_guest
             if self._shared.reused > reused:
                 self._desktop.announce("reused", REUSED, is_urgent=True)
             if (offer := " ".join(self._offer.describe()[0]) if self._offer else "") not in {"", offered}:
@@ -135,7 +156,9 @@ class OwnerView:
         return self._shared.reachability is not None and self._shared.reachability.state is state
 
     def _announce_chat(self, guest: Guest, text: str) -> None:
-        self._desktop.announce("chat", f"{guest.title} writes: {text}")
+        advice = REPLY_IN_WEB_UI if self._orders.open_chat else REPLY_BY_COMMAND
+        self._desktop.announce("chat", f"{guest.title} writes: {text} ({advice})")
+        self._desktop.show(self.view())
 
     async def _follow_pointers(self) -> None:
         """Move the markers until cancelled. Where there are none, the indicator says who is pointing."""
@@ -157,22 +180,38 @@ class OwnerView:
 
     def view(self) -> DesktopView:
         """Return the session's current state, as the on-screen indicator shows it."""
-        shared, grants = self._shared, self._shared.grants
+        shared = self._shared
         guests = tuple(self._guest_view(guest) for guest in shared.guest_list if guest.state is not GuestState.ENDED)
-        note = (
-            "paused"
-            if grants.is_paused
-            else "no video"
-            if grants.missing
-            else "input blocked" * bool(grants.suspension)
-        )
+        awaits_guest = self._orders.awaits_guest
         notices, label = self._offer.describe() if self._offer else ((), "")
         question = self._question()
         contested = {guest.node for guest in shared.guest_list if guest.is_contested and not guest.ending}
         notices += (UNREACHABLE,) * self._is_link(AddressState.UNREACHABLE)
         notices += (REUSED,) * bool(contested and not (question and question.key in contested))
         notices += (NO_MARKERS,) * bool(self._area and shared.pointers and not self._desktop.has_markers)
-        return DesktopView(guests, question, note, stays=self._stays, notices=notices, copy_label=label)
+        notices += (STARTS_WITH_GUEST,) * bool(awaits_guest and self._area)
+        unread = [*shared.chat.unread][-CHAT_SHOWN:]
+        return DesktopView(
+            guests,
+            question,
+            self._note(),
+            stays=self._stays,
+            notices=notices,
+            copy_label=label,
+            awaits_guest=awaits_guest,
+            chat=tuple(ChatView(line["name"] or f"Guest {line['from'][:12]}", line["text"]) for line in unread),
+            can_reply=self._orders.open_chat is not None,
+        )
+
+    def _note(self) -> str:
+        grants = self._shared.grants
+        if self._orders.awaits_guest:
+            return "not recording"
+        if grants.is_paused:
+            return "paused"
+        if grants.missing:
+            return "no video"
+        return "input blocked" if grants.suspension else "recording"
 
     def _guest_view(self, guest: ListedGuest) -> GuestView:
         rights = self._shared.grants.labels(guest.node) if guest.is_approved and not guest.watches else ()

@@ -7,7 +7,7 @@ from typing import Final, Self
 from node.control.client import answers, start_hint
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home, display
-from node.sessions.recording.request import NEEDS_AUDIT, RecordRequest
+from node.sessions.recording.request import FROM_ADMISSION, NEEDS_AUDIT, RECORD_FROM, RecordRequest
 from node.sharing.policies.policy import UNRESTRICTED
 from node.text import value_parsers
 from node.text.request_fields import check_choices, check_field, check_type
@@ -50,7 +50,7 @@ class ShareRequest:
     """The directory for uploads and downloads. The default is a new one in the downloads directory."""
     invitation_lasts: float = INVITATION_S
     duration: float | None = None
-    """Counted from the first frame. The default is no limit."""
+    """Counted from the first frame, or from the start of a wait for a guest. The default is no limit."""
     fps: int | None = None
     sound: str | None = None
     """One of "desktop", "mic" and "off". The default is that of config.toml."""
@@ -68,6 +68,13 @@ class ShareRequest:
     """Share a new virtual desktop that shows only the application which this shell command starts."""
     layout: str | None = None
     """The fixed XKB keyboard layout of that desktop. By default, any character can be typed."""
+    record_from: str | None = field(default=None, repr=False)
+    """With "admission", nothing is captured until the first guest is in. The default is "start"."""
+
+    @property
+    def awaits_guest(self) -> bool:
+        """Whether the recording starts with the first guest."""
+        return self.record_from == FROM_ADMISSION
 
     @property
     def is_virtual(self) -> bool:
@@ -104,6 +111,7 @@ class ShareRequest:
         check_field("fresh", None if isinstance(self.fresh, bool) else self.fresh, tuple, value_parsers.screen, "x")
         check_choices("allow", self.allow, [*Right])
         check_choices("admit", [self.admit], ADMISSIONS)
+        check_choices("record_from", [self.record_from], RECORD_FROM)
 
     def _check_application(self) -> None:
         if self.layout is not None and self.app is None:

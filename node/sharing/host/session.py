@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 from pathlib import Path
+from typing import Final
 
 import trio
 
@@ -53,6 +54,8 @@ from node.virtual_desktops.application.supervision import SoleApplication, super
 from node.virtual_desktops.resizing import DisplayResizer
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase
+from pipeline.child import child
+from pipeline.programs import python_command
 from pipeline.proofs.link_guests import link_guest_incident, link_guests
 from pipeline.proofs.manifest import Opening, Role, new_note
 from pipeline.proofs.policy import extract_policy
@@ -61,6 +64,9 @@ from pipeline.proofs.wording import ONE_APPLICATION
 from pipeline.sealing.participants import save_link_guests, save_notes, save_participants
 from pipeline.sources.activity.audit_trace import DesktopTrace
 from pipeline.sources.x11.selection import window_id
+
+FIRST_SIZE_S: Final = 3.0
+"""How long a recording that starts with its guest waits for the size of that guest's window. A phone sends none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +211,7 @@ class SharingHost:
                     await self._store_notes()
                     await self._start_services(nursery)
                     offer = self._create_offer()
-                    await self._take_display(nursery, offer)
+                    await self._take_display(nursery, offer, has_web_ui=web_address.startswith("http"))
                     if context.device:
                         self._expect_device(context.device)
                     else:
@@ -252,6 +258,22 @@ class SharingHost:
         nursery.start_soon(desktop.enforce_time_limits)
         nursery.start_soon(self._commands.confirmations.expire, context.observer.say)
         nursery.start_soon(self._close_when_stopped)
+        nursery.start_soon(self._record_with_first_guest)
+
+    async def _record_with_first_guest(self) -> None:
+        """End the recorder's wait. A desktop that follows its guest's window then needs only one picture size."""
+        desktop, resizer = self._desktop, self._context.display.resizer
+        while not desktop.guests:
+            await desktop.wait_changed()
+        if resizer and desktop.has_working_guest():
+            with trio.move_on_after(FIRST_SIZE_S):
+                await resizer.applied.wait()
+        self._commands.begin_recording()
+
+    async def _open_chat(self) -> None:
+        """Show the live page in the owner's browser."""
+        async with child(python_command("node", "--home", self._context.home.path, "open", "/remote")) as launcher:
+            await launcher.wait()
 
     def _closes_at(self) -> float:
         device, duration = self._context.device, self._context.request.duration
@@ -264,7 +286,7 @@ class SharingHost:
         has_passphrase = needs_passphrase(vault_bytes(context.home))
         return LinkOffer(self._commands, context.display.name, has_passphrase=has_passphrase)
 
-    async def _take_display(self, nursery: trio.Nursery, offer: LinkOffer | None) -> None:
+    async def _take_display(self, nursery: trio.Nursery, offer: LinkOffer | None, *, has_web_ui: bool) -> None:
         """End the sessions that this one replaces, and show its indicator on the owner's own display."""
         context = self._context
         request, observer = context.request, context.observer
@@ -276,6 +298,8 @@ class SharingHost:
             return
         if name := request.display or display():
             monitor, window = self._recorder.monitor, self._recorder.window
+            if has_web_ui and not context.device:  # an absent owner's browser must not open for a visitor
+                self._commands.open_chat = partial(nursery.start_soon, self._open_chat)
             view = OwnerView(
                 self._commands,
                 name,

@@ -103,6 +103,7 @@ async def share(
                 trace=display.trace,
                 ignores_quota=device is not None and device.is_rescue,
                 account=device.account if device else "",
+                awaits_guest=request.awaits_guest,
             )
             recording = _recording_of(request, display.name)
             result = await record(home, secrets, recording, observer=observer, stop=stop, hosting=hosting)

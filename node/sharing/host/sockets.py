@@ -15,11 +15,13 @@ from node.runtime.log import EventLog
 from node.runtime.serving import ConnectionServer
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
 from node.sharing.host.calls import (
+    CHAT,
     DESCRIBE,
     DEVICE,
     FILM,
     INVITATIONS,
     OBEY,
+    ChatLines,
     DeviceOffer,
     InvitationText,
     InvitationTexts,
@@ -75,6 +77,9 @@ async def serve_owner(
     async def invitations(_request: Request[NoFields]) -> InvitationTexts:
         return {"invitations": unused()}
 
+    async def chat(_request: Request[NoFields]) -> ChatLines:
+        return {"lines": [*commands.desktop.chat.lines]}
+
     async def device(request: Request[DeviceOffer]) -> NoFields:
         commands.offer_device(request.args)
         return {}
@@ -87,6 +92,7 @@ async def serve_owner(
     control.register(DESCRIBE, describe)
     control.register(OBEY, obey)
     control.register(INVITATIONS, invitations)
+    control.register(CHAT, chat)
     control.register(DEVICE, device)
     control.register(FILM, film)
     await control.serve(task_status=task_status)

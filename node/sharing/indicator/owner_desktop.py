@@ -11,7 +11,7 @@ import trio
 
 from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
 from node.sharing.indicator.notification import RECORDING_TITLE, TITLE, Announcements, notify
-from node.sharing.indicator.view import Action, Decision, DesktopView, Pointer, Question, SharedArea
+from node.sharing.indicator.view import Action, Decision, DesktopView, Pointer, Question, SharedArea, Shortcut
 
 START_S: Final = 10.0
 STOP_S: Final = 2.0
@@ -29,14 +29,14 @@ class OwnerDesktop:
         on_answer: Callable[[int | bytes, Decision], None],
         warn: Callable[[str], None],
         *,
-        on_copy: Callable[[], None] = lambda: None,
+        shortcuts: Mapping[Shortcut, Callable[[], None]] | None = None,
         area: SharedArea | None = None,
     ) -> None:
         self._display = display
         self._on_stop = on_stop
         self._on_revoke = on_revoke
         self._on_answer = on_answer
-        self._on_copy = on_copy
+        self._shortcuts = shortcuts or {}
         self._warn = warn
         self._area = area or SharedArea()
         self._pointers: Mapping[bytes, Pointer] = {}
@@ -131,14 +131,17 @@ class OwnerDesktop:
                 nursery.cancel_scope.cancel()
 
     def _on_action(self, action: Action, question: Question | None) -> None:
-        if action == "stop":
-            self._on_stop()
-        elif action == "revoke":
-            self._on_revoke()
-        elif action == "copy":
-            self._on_copy()
-        elif action != "move" and question is not None and question == self._view.question:
-            self._on_answer(question.key, action)
+        match action:
+            case "stop":
+                self._on_stop()
+            case "revoke":
+                self._on_revoke()
+            case "copy" | "record" | "reply" | "dismiss":
+                self._shortcuts[action]()
+            case "move":
+                pass
+            case _ if question is not None and question == self._view.question:
+                self._on_answer(question.key, action)
 
     def _on_ready(self, hotkey: str) -> None:
         self.hotkey = hotkey

@@ -1,8 +1,16 @@
-"""Lays the indicator out: a header with the buttons, a row for each guest, notices and the open question."""
+"""Lays the indicator out: a header with the buttons, a row for each guest, notices, the open question and the chat."""
 
 from typing import Final, NamedTuple
 
-from node.sharing.indicator.view import DELIBERATE, Action, DesktopView, GuestView, Question, plain_text
+from node.sharing.indicator.view import (
+    DELIBERATE,
+    REPLY_BY_COMMAND,
+    Action,
+    DesktopView,
+    GuestView,
+    Question,
+    plain_text,
+)
 from node.virtual_desktops.canvas import Box, Canvas, Label, Shape
 
 WIDTH = 420
@@ -12,6 +20,7 @@ GAP = 4
 FONT = 12
 """In pixels at 96 dpi."""
 QUESTION_LINES_MAX: Final = 6
+CHAT_LINES: Final = 4
 BACKGROUND = 0x202124
 BORDER = 0xF29900
 TEXT = 0xFFFFFF
@@ -45,10 +54,16 @@ def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPosition, *, is_a
     if placement.is_at_top:
         builder.add_header(view)
         builder.add_guests(view.guests)
+    else:  # the chat is at the inner end, so that a message moves no button
+        builder.add_chat(view)
+        builder.add_chat_buttons(view)
     builder.add_notices(view)
     if view.question is not None:
         builder.add_question(view.question, is_armed=is_armed)
-    if not placement.is_at_top:
+    if placement.is_at_top:
+        builder.add_chat_buttons(view)
+        builder.add_chat(view)
+    else:
         builder.add_guests(view.guests)
         builder.add_header(view)
     width = builder.width
@@ -98,9 +113,31 @@ class _PanelBuilder:
         for notice in view.notices:
             self._add_paragraph(Label(notice, self._font, lines=QUESTION_LINES_MAX))
             self.y += self._gap
-        if view.copy_label:
-            self._add_button("copy", view.copy_label, GREY, self._right)
-            self.y += self._button + self._gap
+        self._add_buttons({"copy": view.copy_label, "record": "Record from now" * view.awaits_guest})
+
+    def add_chat_buttons(self, view: DesktopView) -> None:
+        if view.chat:
+            if not view.can_reply:
+                self._add_paragraph(Label(REPLY_BY_COMMAND, self._font, lines=2))
+            self._add_buttons({"dismiss": "Dismiss", "reply": "Reply" * view.can_reply})
+
+    def add_chat(self, view: DesktopView) -> None:
+        """Draw each message below its author and indented, so that it cannot pass for a notice or a question."""
+        indent = 4 * self._gap
+        for line in view.chat:
+            space = self._right - self._left
+            left = self._add_word(Label(plain_text(line.name), self._font, is_bold=True), TEXT, self._left, space // 2)
+            self._add_word(Label("writes:", self._font), MUTED, left, self._right - left)
+            self.y += self._row
+            self._add_paragraph(Label(plain_text(line.text), self._font, lines=CHAT_LINES), indent)
+            self.y += self._gap
+
+    def _add_buttons(self, labels: dict[Action, str]) -> None:
+        """Add a row of those buttons that have a label, from the right."""
+        left = self._right
+        for action, text in labels.items():
+            left = self._add_button(action, text, GREY, left) if text else left
+        self.y += (self._button + self._gap) * any(labels.values())
 
     def add_question(self, question: Question, *, is_armed: bool) -> None:
         self._add_paragraph(Label(plain_text(question.text), self._font, is_bold=True, lines=QUESTION_LINES_MAX))
@@ -138,10 +175,10 @@ class _PanelBuilder:
         self.shapes.append(Shape(Box(left, self.y, max(space, 0), self._row), colour, label))
         return left + min(space, self._canvas.measure(label, space)[0]) + self._gap
 
-    def _add_paragraph(self, label: Label) -> None:
-        width = self._right - self._left
+    def _add_paragraph(self, label: Label, indent: int = 0) -> None:
+        width = self._right - self._left - indent
         height = max(self._row, self._canvas.measure(label, width)[1])
-        self.shapes.append(Shape(Box(self._left, self.y, width, height), TEXT, label))
+        self.shapes.append(Shape(Box(self._left + indent, self.y, width, height), TEXT, label))
         self.y += height
 
     def _button_width(self, text: str) -> int:

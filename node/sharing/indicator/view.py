@@ -4,7 +4,9 @@ import unicodedata
 from typing import Final, Literal, NamedTuple
 
 Decision = Literal["allow", "once", "deny", "watch", "control", "full", "refuse"]
-Action = Literal["stop", "revoke", "move", "copy"] | Decision
+Shortcut = Literal["copy", "record", "reply", "dismiss"]
+"""The buttons below the notices and beside the chat."""
+Action = Literal["stop", "revoke", "move"] | Shortcut | Decision
 Choices = tuple[tuple[Decision, str], ...]
 """The answers to a question with their labels, in the order of the buttons."""
 
@@ -20,6 +22,7 @@ DELIBERATE: Final = frozenset({"allow", "once", "watch", "control", "full", "ref
 """The answers that grant something or cannot be taken back."""
 ARMING_S: Final = 0.5
 """Those answers ignore clicks for this long after a question appears: such a click was aimed at something else."""
+REPLY_BY_COMMAND: Final = "To reply, run “lucid-node shares say TEXT”, or type “say TEXT” in its terminal."
 MARKS_MAX: Final = 4
 """Combining marks on one character. Real scripts need no more, and a taller stack would overprint other lines."""
 _JOINERS: Final = "\u200c\u200d"
@@ -45,6 +48,13 @@ class Question(NamedTuple):
     choices: Choices
     blocks_input: bool = False
     """Whether guests wait for the answer. Dismissing the notification then answers "deny"."""
+
+
+class ChatView(NamedTuple):
+    """A guest's message. Both fields are unverified text."""
+
+    name: str
+    text: str
 
 
 class Pointer(NamedTuple):
@@ -76,11 +86,17 @@ class DesktopView(NamedTuple):
     """Sentences for the owner. They contain no text of a guest."""
     copy_label: str = ""
     """The label of the button that puts a link on the clipboard, or empty for no such button."""
+    awaits_guest: bool = False
+    """Whether there is a button that starts the recording now."""
+    chat: tuple[ChatView, ...] = ()
+    """The newest messages that the owner has not answered."""
+    can_reply: bool = False
+    """Whether a button opens a page on which to answer them."""
 
     @property
     def is_visible(self) -> bool:
         """Whether there is anything to show."""
-        return bool(self.guests) or self.question is not None or self.stays
+        return bool(self.guests or self.chat) or self.question is not None or self.stays
 
 
 def plain_text(text: str) -> str:

@@ -14,6 +14,7 @@ from node.jobs.directory import dismiss_job, stop_job
 from node.jobs.options import CONNECT, RECORD, SHARE, JobOption, options_of
 from node.jobs.requests import is_headless_service
 from node.sessions.recording.pause_control import PAUSE, RESUME, request_end, request_state
+from node.sessions.recording.request import FROM_ADMISSION
 from node.sharing.calls import DESKS
 from node.web.accounts import Scope
 from node.web.auth import Form, check_totp_if_remote, may_be_remote, needs, requires_login
@@ -23,6 +24,7 @@ from node.web.pages.policies import policy_names, policy_path
 from node.web.pages.remote import listed_guests
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
+from node.web.settings.timestamps import hosts_to_ask_about, save_answer
 from pipeline.proofs.rights import CONTROL
 
 router: Final = APIRouter(prefix="/remote", dependencies=[needs(Scope.OPERATE), requires_login])
@@ -93,6 +95,7 @@ async def _start(request: Request, ask: DaemonClient, command: str, sent: Mappin
     await check_totp_if_remote(request)
     if command == SHARE:
         await _refuse_if_guests_have_control(ask)
+    await ask.run_in_thread(save_answer, sent["timestamps"])
     started = await ask(START_JOB, await ask.run_in_thread(_arguments, command, sent))
     add_log_details(request, job=started["job"])
     return see_other("/remote")
@@ -120,6 +123,7 @@ def _arguments(home: Home, command: str, sent: Mapping[str, str]) -> Mapping[str
         "area_name": sent["area_name"],
         "link": sent["way"] != "invitation",
         "admit": "ask",
+        "record_from": sent["record_from"] or FROM_ADMISSION,
         "policy": str(policy_path(home, sent["policy"])) if sent["policy"] else "",
         "invitation": sent["invitation"],
         "label": sent["label"],
@@ -142,4 +146,5 @@ def _form_context(home: Home) -> dict[str, object]:
         "is_service": is_headless_service(),
         "usual": {"sound": home.config().sound},
         "policies": policy_names(home),
+        "timestamp_hosts": hosts_to_ask_about(home),
     }

@@ -26,7 +26,7 @@ _SENTENCES: Final = {
     "start sharing, share": (_("{who} started sharing in {session}"), _("share a desktop")),
     "connect to desktop": (_("{who} connected to another desktop"), _("connect to another desktop")),
     "control recording pause": (_("{who} paused {session}"), _("pause {session}")),
-    "control recording resume": (_("{who} resumed {session}"), _("resume {session}")),
+    "control recording resume, desk record": (_("{who} resumed {session}"), _("resume {session}")),
     "control recording stop, desk stop": (_("{who} stopped {session}"), _("stop {session}")),
     "end job stop": (_("{who} stopped a recording or a visit"), _("stop a recording or a visit")),
     "end job dismiss": (_("{who} dismissed a notice"), _("dismiss a notice")),

@@ -1,22 +1,24 @@
 """The page of running recordings, visits and shared desktops: guests, their requests, and the owner's controls."""
 
 import re
-from collections.abc import AsyncIterator, Mapping
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import aclosing, suppress
 from typing import Any, Final, cast
 
 import trio
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.exits import NotFoundError, UsageError
+from node.control.declaration import NoFields
+from node.exits import CommandError, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
 from node.jobs.requests import is_headless_service
 from node.sessions.recording.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
-from node.sharing.calls import DESK, DESK_VERBS, DESKS, DeskArguments, DesktopRow, ListedGuestRow
-from node.sharing.managing.desktop_api import OVER, stream_live_video
+from node.sharing.calls import DESK, DESK_VERBS, DESKS, ChatLine, DeskArguments, DesktopRow, ListedGuestRow
+from node.sharing.host.calls import CHAT
+from node.sharing.managing.desktop_api import OVER, call_desktop, find_owner_socket, stream_live_video
 from node.web.accounts import Scope
 from node.web.auth import Form, may_be_remote, needs, still_has_scope
 from node.web.daemon_client import DaemonClient, DaemonClientDep
@@ -56,8 +58,18 @@ async def render_remote(
     if recorded := [recording["session"] for recording in activity["recordings"]]:
         activity["titles"] = await trio.to_thread.run_sync(titles_if_readable, request, recorded)
         activity["now_ms"] = wall_ms()
+    activity["chats"] = await _chats(ask.home, desks) if may_start else {}
     activity["is_service"] = is_headless_service()
     return page(request, "remote.html", listed_guests=listed_guests, **activity)
+
+
+async def _chats(home: Home, desks: Sequence[DesktopRow]) -> dict[str, list[ChatLine]]:
+    """Return the recent chat of each session. Only its own process has it."""
+    chats = {}
+    for session in (desk["session"] for desk in desks if "unread" in desk):  # release 0.6.0 has no such call
+        with suppress(CommandError):  # it is ending
+            chats[session] = (await call_desktop(find_owner_socket(home, session, OVER), CHAT, NoFields()))["lines"]
+    return chats
 
 
 def listed_guests(desk: DesktopRow) -> list[ListedGuestRow]:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from node.sharing.indicator import DesktopView, GuestView, Question
 from node.sharing.indicator.owner_desktop import OwnerDesktop
 from node.sharing.indicator.panel import PanelPosition, lay_out
-from node.sharing.indicator.view import ADMISSION, plain_text
+from node.sharing.indicator.view import ADMISSION, ChatView, plain_text
 from node.virtual_desktops.canvas import Box, Canvas
 
 pytestmark = pytest.mark.component
@@ -66,3 +66,16 @@ def test_notification_speaks_of_sharing_only_in_a_shared_session():
         desktop.show(DesktopView((), None, "", is_shared=is_shared))
         desktop.announce("topic", "text")
         assert desktop._announcements._waiting == {"topic": (title, "text")}
+
+
+@pytest.mark.parametrize("is_at_top", [True, False])
+def test_chat_moves_no_button_and_stays_on_the_screen(is_at_top: bool) -> None:
+    places = set()
+    for chat in ((ChatView("Ann", "Hi"),), (ChatView("W" * 64, "Stop\n\u202e" * 400),) * 3):
+        view = DesktopView((), Question(1, "Admit Bob?", ADMISSION), "", chat=chat, can_reply=True)
+        with closing(Canvas(24)) as canvas:
+            panel = lay_out(canvas, view, SCREEN._replace(is_at_top=is_at_top), is_armed=True)
+        assert panel.box.height < 480
+        assert chat[0].name in [shape.label.text for shape in panel.shapes if shape.label]
+        places.add(frozenset((name, box.x, panel.box.y + box.y) for name, box in panel.buttons.items()))
+    assert len(places) == 1

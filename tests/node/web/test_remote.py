@@ -35,10 +35,10 @@ async def test_operator_controls_sharing_by_forms_and_observer_only_views(tmp_pa
             "is not responding",
         ):
             assert said in page
-        assert page.count('aria-checked="true"') == 3
+        assert page.count('aria-checked="true"') == 2 * 3, "for the guest and for the session"
         node.shared = [DESK | {"window": True, "refused": {"keyboard": "no <keys>"}}]
         window = (await client.get("/remote")).text
-        assert window.count('role="switch"') == page.count('role="switch"') - 1
+        assert window.count('role="switch"') == page.count('role="switch"') - 2
         assert ("no &lt;keys&gt;" in window, "One window" in window, "Desktop :1" in window) == (True, True, False)
         node.shared = [DESK, SILENT]
         desk = {"csrf": csrf, "session": DESK["session"]}
@@ -73,20 +73,23 @@ async def test_the_page_asks_for_admission_and_addresses_one_guest(tmp_path: Pat
     listed = {state: LISTED | {"node": f"{number}" * 64, "state": state} for number, state in enumerate(states)}
     listed["waiting"] |= {"name": "<i>Bob", "code": "939 462"}
     listed["away"] |= {"rights": ["keyboard", "upload"], "once": ["upload"]}
+    listed["admitted"]["node"] = DESK["asks"][0]["node"]
     nodes = {state: guest["node"] for state, guest in listed.items()}
     async with served(tmp_path) as (client, accounts, node):
         sent = {"csrf": await signed_in(client, accounts), "session": DESK["session"], "node": nodes["waiting"]}
         node.shared = [DESK | {"guest_list": [*listed.values()], "admit": "ask", "reused": 2}]
         page = (await client.get("/remote")).text
-        for said in ("Admit “&lt;i&gt;Bob”? Code 939 462", "May use: Keyboard · Upload files (once)", "(2 attempts)"):
+        for said in ("Admit “&lt;i&gt;Bob”? Code 939 462", "Upload files once", "(2 attempts)"):
             assert said in re.sub("<.*?>", "", page)
 
         def addressed(do: str) -> set[str]:
             return {*re.findall(rf'name="do" value="{do}"><input type="hidden" name="node" value="(\w+)"', page)}
 
         assert addressed("admit") == addressed("refuse") == {nodes["waiting"]}
-        assert addressed("end") == {*nodes.values()} - {nodes["ended"]}
-        assert addressed("allow") == addressed("deny") == {DESK["asks"][0]["node"], nodes["away"]}
+        assert addressed("end") == {*nodes.values()} - {nodes["ended"], nodes["waiting"]}
+        assert addressed("allow") == addressed("deny") == {nodes["admitted"], nodes["away"]}
+        card = page.partition(f'id="p{DESK["session"][:12]}{nodes["away"]}"')[2].partition("</ul>")[0]
+        assert re.findall(r'aria-checked="true">([^<]*\w)', card) == ["Keyboard", "Upload files"]
         for fields in ({"do": "admit", "level": "full"}, {"do": "refuse"}, {"do": "allow", "right": "mouse"}):
             assert (await client.post("/remote", data=sent | fields)).status_code == 303
         assert [(one["do"], one.get("level"), one.get("only")) for one in node.asked] == [
