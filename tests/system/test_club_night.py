@@ -50,6 +50,8 @@ async def test_recording_is_restored_from_the_pi_at_night():
             await homes.until(PI, lambda status: status["chain"]["final_hour"] >= LEAST_EPOCHS)
             for number in LAPTOPS:
                 await day.enter_async_context(homes.daemon(number))
+            # Eleven daemons on one machine take minutes to catch up, and only then does the owner know who stays on.
+            await homes.until(OWNER, lambda status: status["chain"]["final_hour"] >= LEAST_EPOCHS)
             await awaited("a copy of each file on the Pi", lambda: everything <= deposits_on(homes, [PI]), 300)
             await day.aclose()
 
