@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from consensus.encoding import decode
 from consensus.params import RULES_3
 from node.overlay.replicas.always_on import LEAST_EPOCHS
 from pipeline.child import child
@@ -22,7 +23,9 @@ TIMING = ("slot_s=3", "hour_slots=4", "era_hours=4", "miss_hours=720", "month_ho
 
 
 def deposits_on(homes, numbers):
-    return {file.read_bytes() for number in numbers for file in homes.path(number).glob("replicas/??/*.deposit")}
+    """Return the deposits that some members hold, without the receipts, which differ between holders."""
+    files = (file for number in numbers for file in homes.path(number).glob("replicas/??/*.deposit"))
+    return {decode(file.read_bytes())[1] for file in files}
 
 
 async def test_recording_is_restored_from_the_pi_at_night():
