@@ -39,6 +39,12 @@ export function firstFrameTime({ opening, chunks }) {
   return times.length ? times.reduce((least, time) => Math.min(least, time)) : Number(opening.started)
 }
 
+/** Matches the incidents of pipeline/proofs/unsealed_loss.py. */
+export const UNREADABLE_JOURNAL = /^(?:the header of the journal of [a-z]+\/\d+ was changed|the journal of [a-z]+\/\d+: record \d+ (?:does not authenticate|was changed; (\d{1,12}) bytes are lost))$/
+
+/** Returns a recording's length in ms, from its first picture or sound. */
+export const lengthOf = (verdict) => Math.max(0, Number(verdict.manifest.ended) - firstFrameTime(verdict))
+
 const leaf = (chunk) => leafOf(join([chunk.stream], bigEndian(chunk.index, 8), chunk.file, chunk.commitment, chunk.segments, bigEndian(chunk.size, 8)))
 const isZero = (bytes) => !bytes.some(Boolean)
 const isOfPolicy = ({ what }) => /^policy [0-9]/.test(what)
@@ -65,8 +71,9 @@ class Findings {
  * Verifies a bundle (a Blob), and also its anchors if the network's specification is given.
  * `progress` is awaited with the number of bytes checked and the total. `roots` are trusted for timestamps, besides the pinned ones.
  * `trustedVoters` holds the fingerprints of the voter sets at which the proof may start.
+ * With `acceptsLoss`, faults that only report bytes lost before sealing are returned as `losses` instead.
  */
-export async function verifyBundle(archive, networkSpec = null, progress = async () => {}, roots = [], trustedVoters = null) {
+export async function verifyBundle(archive, networkSpec = null, progress = async () => {}, roots = [], trustedVoters = null, acceptsLoss = false) {
   const findings = new Findings()
   const found = new Map()
   try {
@@ -107,6 +114,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
   if (more["deletion.cbor"] && opening && manifest) verdict.deletion = later.parsed("deletion", () => deletionOf(more["deletion.cbor"], verdict))
   if (more["handover.cbor"] && opening) verdict.handover = findings.parsed("handover.cbor", () => handoverOf(more["handover.cbor"], opening))
   verdict.faults = [...findings.faults, ...verdict.faults, ...later.faults]
+  if (acceptsLoss && verdict.faults.every(({ reason }) => UNREADABLE_JOURNAL.test(reason))) verdict.losses = verdict.faults.splice(0)
   verdict.anchors = more["anchors.cbor"] ?? null
   verdict.anchored = await anchored(verdict, networkSpec, progress, trustedVoters)
   if (verdict.anchored.fault) verdict.faults.push(verdict.anchored.fault)

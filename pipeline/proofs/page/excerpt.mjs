@@ -1,6 +1,6 @@
 // Decrypts and proves an excerpt, and offers its content to the player as a `Recording` does.
 import { AUDIT, bytesOf, STREAMS, VIDEO } from "./archive.mjs"
-import { EPHEMERAL, firstFrameTime, nameOf } from "./bundle.mjs"
+import { EPHEMERAL, firstFrameTime, lengthOf, nameOf } from "./bundle.mjs"
 import { hex, join, MalformedError, same } from "./cbor.mjs"
 import { chunkKeys, DamagedChunkError, digestOf, openSealed, tailsByChunk } from "./decryption.mjs"
 import { provedRanges } from "./excerpt_file.mjs"
@@ -48,7 +48,7 @@ export class Excerpt {
   constructor({ opening, manifest, chunks, sealedDisclosures }, secret) {
     Object.assign(this, { opening, manifest, chunks })
     this.origin = firstFrameTime(this)
-    this.length = Math.max(0, Number(manifest.ended) - this.origin)
+    this.length = lengthOf(this)
     this.#files = sealedDisclosures
     this.#secret = secret
   }

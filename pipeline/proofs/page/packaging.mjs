@@ -2,6 +2,7 @@
 // those of pipeline/proofs/packaging.py.
 import { BLOCK, bytesOf, excerptFiles, header, optionalFiles, VERSION_NAME, VERSION_READ } from "./archive.mjs"
 import { bigEndian, same } from "./cbor.mjs"
+import { findExhibit } from "./exhibit.mjs"
 import { embeddedText, hasScript, isPage } from "./html_page.mjs"
 import { bundleFiles, byName, encodeBundle, isEncodedAs, isTarHeader, lettersOf, PackagingError, tarFiles } from "./repacked.mjs"
 import { zipMembers } from "./zip_directory.mjs"
@@ -13,6 +14,7 @@ const RECORD_GROWTH_MAX = 100
 const PIECE = 2 ** 22
 // Deflate expands a thousandfold, and a decompressor queues all that one input yields.
 const COMPRESSED_PIECE = 2 ** 16
+const [BLOCK_HEAD_BYTES, BLOCK_BYTES, BLOCKS_PER_READ] = [5, 0xffff, 64]
 const ARCHIVE_NAME = /\.(tar|tgz|gz|zip)$/
 const DOCUMENT_NAME = /\.((doc|xls|ppt)[xm]|od[tspg]|pages|numbers|epub)$/
 const EXHIBIT_FILE = /(lucid-exhibit|facts\.html|trail\.jsonl|\.mp4)$/i
@@ -26,13 +28,14 @@ const MAGIC = { "\x1f\x8b\x08": "gzip", "PK\x03\x04": "zip", "\xfd7zXZ\0": "xz",
 /**
  * Removes the packaging of a file (a Blob). Returns the unverified bundle as `data`, the `layers` that were removed, the
  * `members` that were taken from archives, and a PackagingError as `failure` if there is no single bundle.
- * `isInExhibit` says that a video or a page of facts was beside the bundle. `pause` is awaited now and then.
+ * `isInExhibit` says that a video or a page of facts was beside the bundle. If the file itself is an exhibit's ZIP
+ * file, `exhibit` is the result of `findExhibit`. `pause` is awaited now and then.
  */
 export async function unpackBundle(file, pause = async () => {}) {
   const [layers, members] = [[], []]
   const most = Math.min(SLACK_BYTES, RECORD_GROWTH_MAX * file.size) + GROWTH_MAX * file.size
   let [data, name] = [file, file.name ?? ""]
-  let isInExhibit = false
+  let [isInExhibit, exhibit] = [false, null]
   try {
     for (;;) {
       const kind = await kindOf(data)
@@ -44,6 +47,7 @@ export async function unpackBundle(file, pause = async () => {}) {
       layers.push(kind)
       if (inner.data) members.push(inner.name)
       isInExhibit ||= Boolean(inner.isInExhibit)
+      exhibit = layers.length === 1 ? inner.exhibit : null
       name = inner.name ?? (kind === "gzip" ? name.replace(/\.gz$/, "") : "")
       data = inner.data ?? inner
     }
@@ -51,7 +55,7 @@ export async function unpackBundle(file, pause = async () => {}) {
     if (!(failure instanceof PackagingError)) throw failure
     return { data: new Blob(), layers, failure }
   }
-  return { data, layers, members, isInExhibit, failure: null }
+  return { data, layers, members, isInExhibit, exhibit, failure: null }
 }
 
 /** Returns the kind of container that a Blob is, or null. */
@@ -67,7 +71,10 @@ async function unwrap(kind, data, most, pause) {
   if (kind === "gzip") return reading("gzip file", () => gunzip(data, most, pause))
   if (kind === "page") return decodeEmbedded(await embeddedText(data))
   if (kind !== "zip") throw new PackagingError("unsupported", kind)
-  const files = byName(await reading("ZIP file", () => zipFiles(data, most, pause)))
+  const listed = await reading("ZIP file", () => zipFiles(data, most, pause))
+  const files = byName(listed)
+  const exhibit = await findExhibit(files, listed.flatMap(({ alias }) => alias ?? []))
+  if (exhibit?.files.has("proof.tar")) return { name: `${exhibit.prefix}proof.tar`, data: exhibit.files.get("proof.tar"), isInExhibit: true, exhibit }
   const extracted = bundleFiles(files)
   return extracted ? encodeBundle(extracted) : onlyBundle(files)
 }
@@ -183,12 +190,30 @@ async function crcOf(data, pause) {
   return ~crc >>> 0
 }
 
+/** Returns the content of a member as node/files/zip_stream.py writes it, without copying it, or null for any other. */
+async function uncompressedBlocks(packed, size) {
+  const [count, step] = [Math.floor(size / BLOCK_BYTES) + 1, BLOCK_HEAD_BYTES + BLOCK_BYTES]
+  if (packed.size !== size + BLOCK_HEAD_BYTES * count) return null
+  const blocks = []
+  for (let start = 0; start < packed.size; start += BLOCKS_PER_READ * step) {
+    const bytes = await bytesOf(packed.slice(start, start + BLOCKS_PER_READ * step))
+    for (let at = 0; at < bytes.length; at += step) {
+      const length = Math.min(BLOCK_BYTES, size - BLOCK_BYTES * blocks.length)
+      const head = Uint8Array.of(length < BLOCK_BYTES, length, length >> 8, ~length, ~length >> 8)
+      if (!same(bytes.subarray(at, at + BLOCK_HEAD_BYTES), head)) return null
+      blocks.push(packed.slice(start + at + BLOCK_HEAD_BYTES, start + at + step))
+    }
+  }
+  return new Blob(blocks)
+}
+
 async function zipContent(data, { start, stop, isDeflated, crc, size }, pause) {
   const damaged = () => new PackagingError("damaged", "ZIP file")
-  let content = data.slice(start, stop)
-  if (isDeflated) {
+  const packed = data.slice(start, stop)
+  let content = isDeflated ? await uncompressedBlocks(packed, size) : packed
+  if (!content) {
     // In a gzip frame, the decompressor checks the CRC, and that the stream ends where the member does.
-    const framed = new Blob([GZIP_HEADER, content, littleEndian(crc), littleEndian(size)])
+    const framed = new Blob([GZIP_HEADER, packed, littleEndian(crc), littleEndian(size)])
     content = await gunzip(framed, size, pause).catch((error) => Promise.reject(error instanceof PackagingError ? damaged() : error))
   } else if ((await crcOf(content, pause)) !== crc) throw damaged()
   if (content.size !== size) throw damaged()
@@ -199,6 +224,6 @@ async function zipFiles(data, most, pause) {
   const members = await zipMembers(data)
   if (members.reduce((sum, { size }) => sum + size, 0) > most) throw new PackagingError("tooLarge")
   const files = []
-  for (const member of members) files.push({ name: member.name, data: await zipContent(data, member, pause) })
+  for (const member of members) files.push({ name: member.name, alias: member.alias, data: await zipContent(data, member, pause) })
   return files
 }

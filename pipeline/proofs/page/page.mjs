@@ -7,6 +7,7 @@ import { Recording, unlock } from "./decryption.mjs"
 import { byId, createElement, enclosedText, formatSize, nextTask } from "./dom.mjs"
 import { Excerpt } from "./excerpt.mjs"
 import { declaredByExcerpt, readExcerpt } from "./excerpt_file.mjs"
+import { LATEST_VERSION } from "./exhibit.mjs"
 import { fingerprint, parseSigner } from "./fingerprint.mjs"
 import { followLinksInFrame, isOutside, openFrame } from "./frame.mjs"
 import { FILE_BYTES_MAX, isNetworkFile, isVoterList, readNetwork, readVoterList } from "./network.mjs"
@@ -135,7 +136,7 @@ async function acceptFiles(chosen) {
     if (!current) return stop(label(networkSpec ? "isNetwork" : trustedVoters ? "isVoters" : suppliedRoots.length ? "isRoot" : "blankPage"), false)
     const isVisit = !current.layers.length && (await isVisitFile(current.data))
     const verifier = (await declaredByExcerpt(current.data)) ? readExcerpt : verifyBundle
-    const verdict = isVisit ? await verifyVisit(current.data, progress) : await verifyUnpacked(verifier, current, networkSpec, progress, suppliedRoots, trustedVoters)
+    const verdict = isVisit ? await verifyVisit(current.data, progress) : await verifyUnpacked(verifier, current, networkSpec, progress, suppliedRoots, trustedVoters, current.exhibit?.version > 1)
     if (isVisit && !verdict.valid) verdict.isOrdinaryVideo = !(await hasStatement(current.data, progress))
     if (latest === request) conclude(verdict)
   } catch (error) {
@@ -147,14 +148,15 @@ async function acceptFiles(chosen) {
 function conclude(verdict) {
   const file = current
   currentVerdict = verdict
-  if (!isPlayable(verdict)) {
+  const { exhibit } = file
+  if (!isPlayable(verdict) || exhibit?.faults.length || exhibit?.version > LATEST_VERSION) {
     stopWatching()
     file.learned = null
     if (verdict.kind !== "visit" && !verdict.faults.length) showRemarks(verdict.opening.session)
   } else if (!file.learned) {
     file.learned = {}
     if (!verdict.sealedDisclosures) showRemarks(verdict.opening.session)
-    offerToWatch(verdict, (facts) => {
+    offerToWatch(verdict, exhibit, (facts) => {
       Object.assign(file.learned, facts)
       showReport()
     })

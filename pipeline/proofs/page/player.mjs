@@ -2,7 +2,8 @@
 import { pictureOf } from "../../../node/sharing/page/src/mp4.ts"
 import { payloadsOf } from "../../../node/sharing/page/src/tiles/update.ts"
 import { SharpVideo } from "../../../node/sharing/page/src/web/sharp-video.ts"
-import { SOUND, VIDEO } from "./archive.mjs"
+import { AUDIT, SOUND, VIDEO } from "./archive.mjs"
+import { firstFrameTime, lengthOf } from "./bundle.mjs"
 import { DamagedChunkError } from "./decryption.mjs"
 import { byId, createElement, formatClock, formatTimeOfDay } from "./dom.mjs"
 import { describeOmission } from "./excerpt_report.mjs"
@@ -10,6 +11,7 @@ import { CodecError, Feed } from "./feed.mjs"
 import { describeGap } from "./sentences.mjs"
 import { label } from "./texts.mjs"
 import { Cursor, FormatError, isTimed, Track } from "./track.mjs"
+import { waitOf } from "./trail.mjs"
 
 const TICK_MS = 200
 const STEP_MS = 5000
@@ -51,9 +53,11 @@ export class Player {
   #isDragging = false
   #sound = null
   #markedDuration = 0
-  /** The position of an excerpt's first picture, and a chosen one before it, to which the element cannot seek. */
+  /** The position of the first picture of an excerpt or after a wait, and a chosen one before it, to which the element cannot seek. */
   #start = 0
   #beforeStart = null
+  /** Where the timeline starts: after any wait for the first guest. */
+  #earliest = 0
 
   /** `onTime` gets the time since 1970 that is shown, and `onFailure` an error that ends playback. */
   constructor(recording, zero, { signal, onTime, onFailure }) {
@@ -72,12 +76,19 @@ export class Player {
     byId("mute").ariaPressed = "false"
     byId("speed").value = "1"
     this.#listen()
-    // An excerpt's positions are shown as in its verdict.
-    this.origin = recording.origin ?? zero
+    // Positions are shown as in the verdict. After `record --input`, the records tell only how long reading took.
+    const isLive = recording.opening.streams.includes(AUDIT)
+    this.origin = recording.origin ?? (isLive ? firstFrameTime(recording) : zero)
+    this.length = recording.length ?? (isLive ? lengthOf(recording) : null)
+    this.#earliest = waitOf(recording.manifest) ? this.origin - zero : 0
+    byId("position").min = this.#earliest / 1000
     if (recording.withheld.length) {
       this.#start = this.origin + recording.spans[VIDEO][0].first - zero
       this.seek(this.#start)
       this.#coverWithheld()
+    } else if (this.#earliest) {
+      this.#start = Number(recording.chunks.find(({ stream, plain }) => stream === VIDEO && plain).first) - zero
+      this.seek(this.#start)
     }
     const timer = setInterval(() => this.#tick(), TICK_MS)
     signal.addEventListener("abort", () => {
@@ -192,7 +203,7 @@ export class Player {
     const slider = byId("position")
     slider.max = duration / 1000
     if (!this.#isDragging) slider.value = position / 1000
-    const [elapsed, total] = [this.zero + Math.round(position) - this.origin, this.recording.length ?? duration].map(formatClock)
+    const [elapsed, total] = [this.zero + Math.round(position) - this.origin, this.length ?? duration].map(formatClock)
     slider.ariaValueText = elapsed
     byId("play").textContent = label(video.paused ? "play" : "pause")
     byId("elapsed").textContent = `${elapsed} / ${total}`
@@ -209,7 +220,7 @@ export class Player {
   }
 
   #markGaps(duration) {
-    const share = (time) => Math.max(0, Math.min(100, (100 * (Number(time) - this.zero)) / duration))
+    const share = (time) => Math.max(0, Math.min(100, (100 * (Number(time) - this.zero - this.#earliest)) / (duration - this.#earliest)))
     const marks = document.createDocumentFragment()
     for (const { first, last, isWithheld } of this.track.gaps)
       Object.assign(marks.appendChild(createElement("span", "", { className: isWithheld ? "withheld" : "" })).style, { left: `${share(first)}%`, width: `${share(last) - share(first)}%` })

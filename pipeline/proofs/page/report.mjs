@@ -1,18 +1,18 @@
 // Turns a verdict into the report: a headline, answers to an auditor's questions, and the technical details.
 import { VIDEO } from "./archive.mjs"
-import { NO_SIGNER, verdictToJson } from "./bundle.mjs"
+import { lengthOf, NO_SIGNER, UNREADABLE_JOURNAL, verdictToJson } from "./bundle.mjs"
 import { hex } from "./cbor.mjs"
-import { createElement, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
+import { createElement, formatClock, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
 import { excerptItems, excerptTimes, excerptVerdict, notProvenBy } from "./excerpt_report.mjs"
+import { LATEST_VERSION } from "./exhibit.mjs"
 import { fingerprint } from "./fingerprint.mjs"
 import { describeEntry, describeGap, numberGuests, unnamed } from "./sentences.mjs"
 import { label, translate } from "./texts.mjs"
-import { joinGaps, stayedOutside } from "./trail.mjs"
-import { isPlayable } from "./watching.mjs"
+import { isWait, joinGaps, stayedOutside, waitOf } from "./trail.mjs"
+import { hasOnlyWaited, isPlayable } from "./watching.mjs"
 
 /** Further items of a list are folded away. */
 const ITEMS_MAX = 50
-const UNREADABLE_JOURNAL = /^(?:the header of the journal of [a-z]+\/\d+ was changed|the journal of [a-z]+\/\d+: record \d+ (?:does not authenticate|was changed; (\d{1,12}) bytes are lost))$/
 
 const paragraph = (text, className = "") => createElement("p", text, { className })
 const section = (title, ...content) => createElement("section", "", {}, createElement("h3", label(title)), ...content)
@@ -80,10 +80,11 @@ function timeItems({ contradictions, tolerance_s, unconfirmed_until, ends_before
   return [...inconsistent, ...contradictions.map((one) => ["bad", describe(one)]), ...late]
 }
 
-function when({ opening: { started }, manifest: { ended }, anchored }, found, hasNetwork, excerpt) {
+function when(verdict, found, hasNetwork, excerpt) {
+  const { opening: { started }, manifest: { ended }, anchored } = verdict
   const period = label("period", formatTime(started), formatEnd(started, ended))
   const anchors = found.timestamps.length && found.anchored === "none" ? [] : anchorItems(anchored, hasNetwork)
-  return section("when", paragraph(label("recorded", period, formatLength(Number(ended) - Number(started)))), ...list([...excerptTimes(excerpt), ...timeItems(found.times), ...timestampItems(found.timestamps), ...anchors]))
+  return section("when", paragraph(label("recorded", period, formatClock(lengthOf(verdict)))), ...list([...excerptTimes(excerpt), ...timeItems(found.times), ...timestampItems(found.timestamps), ...anchors]))
 }
 
 const withNames = (key, guest) => (guest?.names.length ? label("named", [...new Set(guest.names)].join(" / "), unnamed(key)) : unnamed(key))
@@ -130,15 +131,22 @@ function missingItems({ manifest, deletion, withChunks, sealedDisclosures }, fou
 }
 
 /** Returns the sentence about a manifest's gaps. The wait for the first picture interrupts nothing. */
-function gapSummary({ gaps, ended }) {
+function gapSummary({ gaps: all, ended }) {
+  const gaps = all.filter((gap) => !isWait(gap))
+  if (!gaps.length) return null
   const [{ stream, offset, first, last }] = gaps
   const isLateStart = gaps.length === 1 && stream === VIDEO && Number(offset) === 0 && Number(last) - Number(first) < Number(ended) - Number(last)
   return isLateStart ? label("startsLate", formatLength(Number(last) - Number(first))) : label("hasGaps", joinGaps(gaps).length)
 }
 
+function waitSummary(verdict) {
+  if (hasOnlyWaited(verdict)) return [label("noGuestCame")]
+  return waitOf(verdict.manifest) ? [label("waited", formatLength(waitOf(verdict.manifest)))] : []
+}
+
 /** Returns the sentences under the headline that say whether the recording is complete. */
 function completeness({ manifest, deletion, withChunks }, trail) {
-  const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), manifest.gaps.length && gapSummary(manifest), !manifest.complete && label("endedEarly")]
+  const lacks = [deletion ? label("wasDeleted") : !withChunks && label("notIncluded"), gapSummary(manifest), !manifest.complete && label("endedEarly")]
   const whole = lacks.some(Boolean) ? lacks.filter(Boolean).join(" ") : label("noGaps")
   return trail?.unobserved.length || trail?.dropped || trail?.unreadable ? `${whole} ${label("trailHasGaps")}` : whole
 }
@@ -166,13 +174,36 @@ function technicalDetails({ handover, manifest }, found, isTrusted, everyone) {
   return folded(label("details"), table(rows), ...titledList("streamGaps", "plain", manifest.gaps.map(describeGap)), ...titledList("proven", "good", found.proven.map(translate)), ...titledList("notProven", "open", open))
 }
 
-/** Explains the faults of a bundle, by the rule of pipeline/proofs/unsealed_loss.py. */
-function whyNotValid({ withChunks }, found) {
-  const losses = found.faults.map(({ reason }) => UNREADABLE_JOURNAL.exec(reason))
-  if (!losses.every(Boolean)) return [paragraph(label("damagedWhy"))]
+/** Explains faults by the rule of pipeline/proofs/unsealed_loss.py, or returns null if it does not cover them all. */
+function describeLoss(faults, withChunks) {
+  const losses = faults.map(({ reason }) => UNREADABLE_JOURNAL.exec(reason))
+  if (!losses.length || !losses.every(Boolean)) return null
   const counted = losses.reduce((sum, [, bytes]) => sum + Number(bytes ?? 0), 0)
-  const amount = losses.every(([, bytes]) => bytes) ? counted : label("lostMore", counted)
-  return [paragraph(label("lostUnsealed", withChunks, amount)), table(identifiers(found, []))]
+  return label("lostUnsealed", withChunks, losses.every(([, bytes]) => bytes) ? counted : label("lostMore", counted))
+}
+
+function whyNotValid({ withChunks }, found) {
+  const loss = describeLoss(found.faults, withChunks)
+  return loss ? [paragraph(loss), table(identifiers(found, []))] : [paragraph(label("damagedWhy"))]
+}
+
+/** Returns a headline with what was and was not compared of an exhibit's files, and the items that explain it. */
+function exhibitVerdict({ isInExhibit, exhibit }, verdict, headline, videoDigest) {
+  if (!isInExhibit) return [headline, []]
+  if (!videoDigest) return [label("videoUnchecked", headline), [["open", label(exhibit && isPlayable(verdict) ? "exhibitLocked" : "inExhibit")]]]
+  const compared = label("videoMatches", headline)
+  const items = [["good", label("exhibitCompared", videoDigest)], ["open", label("exhibitProse")]]
+  return [exhibit.enclosures.length ? plainText(label("notCovered", compared, exhibit.enclosures.map((name) => JSON.stringify(name)).join(", "))) : compared, items]
+}
+
+/** Sums up the input of each origin. The list of events has each burst. */
+function whoTyped(trail) {
+  if (!trail?.inputs.size) return []
+  const items = [...trail.inputs.values()].map(({ first, last, event, guest }) => {
+    const sum = describeEntry({ event, name: guest && withNames(guest.key, guest) })
+    return ["plain", `${sum}, ${label("period", formatTime(first), formatEnd(first, last))}`]
+  })
+  return [section("typed", ...list(items), paragraph(label("typedLimits")))]
 }
 
 function howToWatch(verdict, excerpt) {
@@ -185,9 +216,9 @@ function howToWatch(verdict, excerpt) {
 /**
  * Returns the `tone` of a bundle's report, its `opening` part, which ends with the signer, and the `rest`, which is null
  * if there is no signer to compare. `match` names the note on the `expected` fingerprint or key.
- * `excerpt`, `trail`, `tailsMatch` and `failure` are known only after the passphrase was entered.
+ * `excerpt`, `trail`, `tailsMatch`, `videoDigest`, `mismatch` and `failure` are known only after the passphrase was entered.
  */
-export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, trail, tailsMatch, failure }) {
+export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, trail, tailsMatch, videoDigest, mismatch, failure }) {
   const isExcerpt = Boolean(verdict.sealedDisclosures)
   const found = verdictToJson(isExcerpt ? { ...verdict, notProven: notProvenBy(excerpt, verdict) } : verdict)
   const brief = (tone, heading, ...content) => ({ tone, opening: [createElement("h2", label(heading)), ...content], rest: null })
@@ -195,32 +226,38 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
     const { problem, detail } = file.failure
     return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
   }
+  if (file.exhibit?.version > LATEST_VERSION) return brief("open", "notChecked", paragraph(label("newerExhibit", file.exhibit.version)), paragraph(file.name, "dim"))
   if (verdict.isNotBundle) return brief("open", "noProof", paragraph(label("notBundle")), ...source(file))
   if (!found.valid) return brief("bad", "damaged", ...whyNotValid(verdict, found), ...source(file), ...faultList(found.faults))
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
+  const wrongFiles = (mismatch ? [mismatch] : (file.exhibit?.faults ?? [])).map(({ file: name, problem }) => plainText(`${JSON.stringify(name)}: ${label("exhibitProblems")[problem]}`))
+  if (wrongFiles.length) return brief("bad", "damaged", paragraph(label("exhibitChanged")), ...source(file), ...titledList("faults", "bad", wrongFiles))
   const everyone = [...new Set([...found.guests, ...(trail?.guests.keys() ?? [])])]
   numberGuests(everyone)
   const [tone, heading, why, match] = judge(found.signer, expected, file.isInExhibit && !isExcerpt)
   const isTrusted = tone === "good"
+  const loss = describeLoss(verdict.losses ?? [], true)
   const isMisdated = found.times.contradictions.length > 0
   const [headline, ...explanation] = isExcerpt
-    ? [...excerptVerdict(excerpt, heading, isPlayable(verdict)), ...(verdict.manifest.gaps.length ? [gapSummary(verdict.manifest)] : [])]
-    : [label(isMisdated && tone !== "bad" ? "misdated" : heading), label(why), completeness(verdict, trail)]
-  const unchecked = [file.isInExhibit && "inExhibit", file.layers.includes("page") && "pageOnly"].filter(Boolean).map((name) => ["open", label(name)])
+    ? [...excerptVerdict(excerpt, heading, isPlayable(verdict)), gapSummary(verdict.manifest)].filter(Boolean)
+    : [label(isMisdated && tone !== "bad" ? "misdated" : heading), label(why), ...waitSummary(verdict), !loss && !hasOnlyWaited(verdict) && completeness(verdict, trail)].filter(Boolean)
+  const [title, compared] = exhibitVerdict(file, verdict, loss && heading === "proofIntact" && !isMisdated ? label("restIntact") : headline, videoDigest)
+  const unchecked = [...compared, ...(file.layers.includes("page") ? [["open", label("pageOnly")]] : [])]
   const timeNotices = [isMisdated && "misdatedWhy", found.times.ends_before && "inconsistentTimes"].filter(Boolean).map((name) => label(name))
-  const summary = [...timeNotices, ...explanation, ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
-  const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(verdict.manifest.gaps.length ? [] : [["good", label("noGaps")]])]
+  const summary = [...(loss ? [loss] : []), ...timeNotices, ...explanation, ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
+  const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(loss || hasOnlyWaited(verdict) || gapSummary(verdict.manifest) ? [] : [["good", label("noGaps")]])]
   if (tailsMatch) changes.push(["good", label("tailsMatch")])
   if (isExcerpt) changes.push(...excerptItems(excerpt))
-  const caveat = file.isInExhibit ? "videoUnchecked" : !isExcerpt && !verdict.withChunks && "withoutRecording"
+  const caveat = loss ? "lostData" : !file.isInExhibit && !isExcerpt && !verdict.withChunks && "withoutRecording"
   const isOpen = file.isInExhibit || verdict.anchored.untrusted || found.times.ends_before || (isExcerpt && (!excerpt || excerpt.weaknesses.length > 0))
   return {
     match,
     tone: isMisdated ? "bad" : isTrusted && isOpen ? "open" : tone,
-    opening: [createElement("h2", caveat ? label(caveat, headline) : headline), paragraph(summary.join(" "), "summary"), ...list(unchecked), ...howToWatch(verdict, excerpt), whoRecorded(found.signer, expected, "who")],
+    opening: [createElement("h2", caveat ? label(caveat, title) : title), paragraph(summary.join(" "), "summary"), ...list(unchecked), ...howToWatch(verdict, excerpt), whoRecorded(found.signer, expected, "who")],
     rest: [
       when(verdict, found, hasNetwork, excerpt),
       isExcerpt ? whoWasPresentInExcerpt(verdict, found, trail, everyone) : whoWasPresent(verdict, found, trail, everyone),
+      ...whoTyped(trail),
       ...titledList("policy", "plain", found.policy ?? []),
       section("missing", ...list([...changes, ...missingItems(verdict, found, trail)])),
       whatToTrust(verdict, found, isTrusted),

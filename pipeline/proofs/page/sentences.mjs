@@ -2,6 +2,7 @@
 import { formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
 import { ACTIONS } from "./rights.mjs"
 import { counted, label, LANGUAGE } from "./texts.mjs"
+import { AWAITING_GUEST } from "./trail.mjs"
 
 const KEY_DIGITS = 8
 /** Keys and clicks that took less time are listed without it. */
@@ -67,11 +68,12 @@ const BY_KIND = {
     say(`${counted(n, "event was", "events were")} not recorded because there were too many`, `${counted(n, "Ereignis wurde", "Ereignisse wurden")} nicht aufgezeichnet, weil es zu viele waren`),
   start: () => say("Recording started", "Die Aufzeichnung begann"),
   end: (event) => (event.reason ? because(say("Monitoring of the display ended", "Die Überwachung des Displays endete"), event) : say("Recording ended", "Die Aufzeichnung endete")),
-  pause: (event) =>
-    // Signed audit trails have only this text.
-    event.reason === "paused by its owner"
-      ? say("The owner paused the recording", "Der Eigentümer hat die Aufzeichnung angehalten")
-      : because(say("Recording was paused", "Die Aufzeichnung wurde angehalten"), event),
+  pause(event) {
+    // Signed audit trails have only these texts.
+    if (event.reason === "paused by its owner") return say("The owner paused the recording", "Der Eigentümer hat die Aufzeichnung angehalten")
+    if (event.reason === AWAITING_GUEST) return say("Nothing is captured until the first guest is admitted", "Bis der erste Gast eingelassen wird, wird nichts aufgezeichnet")
+    return because(say("Recording was paused", "Die Aufzeichnung wurde angehalten"), event)
+  },
   resume: () => say("Recording resumed", "Die Aufzeichnung wurde fortgesetzt"),
   gap: (event) => because(UNOBSERVED.get(event.source) ?? say("Some events are not recorded", "Manche Ereignisse werden nicht aufgezeichnet"), event),
   clock: ({ was, shows }) => say(`The clock was changed from ${formatTime(was)} to ${formatTime(shows)}`, `Die Uhr wurde von ${formatTime(was)} auf ${formatTime(shows)} gestellt`),

@@ -5,6 +5,7 @@ import { VIDEO } from "./archive.mjs"
 import { join } from "./cbor.mjs"
 import { nextTask } from "./dom.mjs"
 import { lettersOf } from "./repacked.mjs"
+import { isWait } from "./trail.mjs"
 
 export const BOX_BYTES_MAX = 2 ** 26
 const INDEX_STEP_BYTES = 2 ** 23
@@ -21,7 +22,7 @@ const viewOf = (bytes) => new DataView(bytes.buffer, bytes.byteOffset, bytes.len
 const typeOf = (bytes, at = 0) => lettersOf(bytes.subarray(at + 4, at + 8))
 
 /** Returns the content of the first box at a path of box types. */
-function contentAt(bytes, type, ...deeper) {
+export function contentAt(bytes, type, ...deeper) {
   for (let at = 0, size; at + 8 <= bytes.length && (size = viewOf(bytes).getUint32(at)) >= 8; at += size) {
     if (typeOf(bytes, at) !== type) continue
     const content = bytes.subarray(at + 8, at + size)
@@ -107,7 +108,7 @@ export class Track {
   /** `zero` is the time since 1970 at which the player's clock starts. */
   constructor(recording, stream, zero) {
     Object.assign(this, { recording, stream, zero })
-    this.gaps = [...recording.withheld, ...recording.manifest.gaps].filter((gap) => gap.stream === stream)
+    this.gaps = [...recording.withheld, ...recording.manifest.gaps].filter((gap) => gap.stream === stream && !isWait(gap))
     this.#indexer = this.fragments(new Cursor(recording, stream), { offset: 0, number: 0 })
   }
 

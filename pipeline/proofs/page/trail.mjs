@@ -9,6 +9,15 @@ const LINE_CHARACTERS_MAX = 2 ** 20
 const [INPUT_PAUSE_MS, INPUT_LENGTH_MS] = [10_000, 300_000]
 const WHEEL = ["4", "5", "6", "7"]
 
+export const AWAITING_GUEST = "waiting for the first guest"
+const WAIT_REASONS = [AWAITING_GUEST, `${AWAITING_GUEST}; the process that sees the screen was still starting`]
+
+/** Returns whether a gap is only the wait for the first guest. The rules for gaps are those of pipeline/proofs/extent.py. */
+export const isWait = ({ reason }) => WAIT_REASONS.includes(reason)
+
+/** Returns how many ms a recording waited for its first guest. */
+export const waitOf = ({ gaps }) => gaps.filter(isWait).reduce((most, { first, last }) => Math.max(most, Number(last) - Number(first)), 0)
+
 export const isReceipt = ({ k }) => k === "seen" || k === "received"
 
 /** Returns whether someone has only tried to get in. Trails up to 0.3.0 do not record that. */
@@ -18,7 +27,7 @@ export const stayedOutside = (guest) => Boolean(guest?.arrived) && !guest.visits
  * the first reason has to agree: a stream may add why it was slow to resume. */
 export function joinGaps(gaps) {
   const [joined, latest] = [[], new Map()]
-  for (const { stream, first, last, reason } of [...gaps].sort((a, b) => Number(a.first) - Number(b.first))) {
+  for (const { stream, first, last, reason } of gaps.filter((gap) => !isWait(gap)).sort((a, b) => Number(a.first) - Number(b.first))) {
     const [cause] = reason.split("; ")
     const open = latest.get(cause)
     if (open && first <= open.last && !open.streams.includes(stream)) Object.assign(open, { streams: [...open.streams, stream].sort(), last: last > open.last ? last : open.last })
@@ -58,6 +67,8 @@ class Trail {
   guests = new Map()
   /** The notes of events that could not be observed. */
   unobserved = []
+  /** By origin, an entry that sums up all its keys and clicks, with the `first` and the `last` time. */
+  inputs = new Map()
   dropped = 0
   unreadable = 0
   unlisted = 0
@@ -111,8 +122,12 @@ class Trail {
       input = this.#input = { t, k: "input", until: t, keys: 0, clicks: 0, steps: 0, node, sent_through_lucid }
       const guest = typeof node === "string" ? this.#guestOf({ node }) : undefined
       this.#list({ event: input, guest, name: guest?.names.at(-1) })
+      if (!this.inputs.has(node ?? sent_through_lucid)) this.inputs.set(node ?? sent_through_lucid, { event: { ...input }, guest, first: t, last: t })
     }
     input.until = Math.max(input.until, t)
-    for (const [which, count] of Object.entries(n ?? {})) input[k === "key" ? "keys" : WHEEL.includes(which) ? "steps" : "clicks"] += Number(count) || 0
+    const total = this.inputs.get(node ?? sent_through_lucid)
+    total.last = Math.max(total.last, t)
+    for (const [which, count] of Object.entries(n ?? {}))
+      for (const sum of [input, total.event]) sum[k === "key" ? "keys" : WHEEL.includes(which) ? "steps" : "clicks"] += Number(count) || 0
   }
 }

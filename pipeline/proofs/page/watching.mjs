@@ -1,19 +1,24 @@
 // The part of the page that asks for the passphrase, and then shows the recording with its audit trail.
+import { VIDEO } from "./archive.mjs"
 import { firstFrameTime } from "./bundle.mjs"
 import { MalformedError } from "./cbor.mjs"
 import { DamagedChunkError, passphraseRecipients, Recording, unlock } from "./decryption.mjs"
 import { byId, nextTask } from "./dom.mjs"
 import { EventList } from "./event_list.mjs"
 import { Excerpt } from "./excerpt.mjs"
+import { compareExhibit, ExhibitError } from "./exhibit.mjs"
 import { describeFailure, Player, zeroOf } from "./player.mjs"
 import { showRemarks } from "./remarks.mjs"
 import { label } from "./texts.mjs"
-import { readTrail } from "./trail.mjs"
+import { readTrail, waitOf } from "./trail.mjs"
 
 let current = new AbortController()
 
 /** Returns whether the page can play a bundle with this verdict. */
 export const isPlayable = (verdict) => verdict.kind !== "visit" && !verdict.faults.length && Boolean(verdict.withChunks || verdict.sealedDisclosures) && passphraseRecipients(verdict).length > 0
+
+/** Returns whether a session ended while it was waiting for its first guest. */
+export const hasOnlyWaited = ({ manifest, chunks }) => waitOf(manifest) > 0 && !chunks.some(({ stream, plain }) => stream === VIDEO && plain)
 
 /** Stops playback and removes everything that was decrypted. */
 export function stopWatching() {
@@ -24,8 +29,9 @@ export function stopWatching() {
   showRemarks()
 }
 
-/** Asks for the passphrase of a playable bundle. `onLearned` gets the proved `excerpt` if it is one, the `trail`, and then `tailsMatch` or a `failure`. */
-export function offerToWatch(verdict, onLearned) {
+/** Asks for the passphrase of a playable bundle. `onLearned` gets the proved `excerpt` if it is one, the `trail`, and then `tailsMatch` or a `failure`.
+ * For the files of an `exhibit`, it first gets the `videoDigest` if they match, or else the `mismatch`. */
+export function offerToWatch(verdict, exhibit, onLearned) {
   current = new AbortController()
   const { signal } = current
   const [form, field, status] = ["unlock", "passphrase", "unlocking"].map(byId)
@@ -46,7 +52,8 @@ export function offerToWatch(verdict, onLearned) {
     }
     field.value = ""
     const recording = verdict.sealedDisclosures ? await proveExcerpt(verdict, secret, signal, onLearned) : new Recording(verdict, secret)
-    if (recording) await watch(recording, signal, onLearned)
+    if (recording && exhibit) await compareFiles(exhibit, recording, signal, onLearned)
+    if (recording && !signal.aborted) await watch(recording, signal, onLearned, { keepsPosition: Boolean(exhibit || verdict.sealedDisclosures) })
   }
   form.addEventListener("submit", submit, { signal })
   byId("watched").textContent = label(verdict.sealedDisclosures ? "watchExcerpt" : "watch")
@@ -76,14 +83,30 @@ async function proveExcerpt(verdict, secret, signal, onLearned) {
   }
 }
 
-async function watch(recording, closed, onLearned) {
+/** Compares an exhibit's files with its recording. The proof's own recording can be watched even if they differ. */
+async function compareFiles(exhibit, recording, signal, onLearned) {
+  const progress = async (fraction) => {
+    signal.throwIfAborted()
+    byId("unlocking").textContent = label("comparingVideo", Math.round(100 * fraction))
+    await nextTask()
+  }
+  const outcome = await compareExhibit(exhibit, recording, progress).then(
+    (videoDigest) => ({ videoDigest }),
+    (error) => (error instanceof ExhibitError ? { mismatch: error } : error instanceof DamagedChunkError ? { failure: describeFailure(error) } : {}),
+  )
+  if (signal.aborted) return
+  onLearned(outcome)
+  byId("result").scrollIntoView() // the verdict has changed
+}
+
+async function watch(recording, closed, onLearned, { keepsPosition }) {
   const playback = new AbortController()
   closed.addEventListener("abort", () => playback.abort())
   const onFailure = (error) => {
     if (playback.signal.aborted) return
     playback.abort()
     byId("stage").hidden = true
-    byId("failure").textContent = describeFailure(error)
+    byId("failure").textContent = hasOnlyWaited(recording) ? label("noGuestCame") : describeFailure(error)
     if (error instanceof DamagedChunkError) onLearned({ failure: describeFailure(error) })
   }
   const isWhole = recording instanceof Recording
@@ -95,7 +118,7 @@ async function watch(recording, closed, onLearned) {
     if (closed.aborted) return
     player = new Player(recording, zero, { signal: playback.signal, onTime: (time) => list?.follow(time), onFailure })
     byId("stage").hidden = false
-    byId("play").focus({ preventScroll: !isWhole })
+    byId("play").focus({ preventScroll: keepsPosition })
   } catch (error) {
     onFailure(error)
   }
@@ -104,7 +127,7 @@ async function watch(recording, closed, onLearned) {
     player.seek(time - player.zero)
     byId("stage").scrollIntoView({ block: "nearest" })
   }
-  // Bookmarks count from the first picture or sound, as the web UI's player does. This player counts from the opening.
+  // Bookmarks count from the first picture or sound. The player's own clock counts from the opening.
   if (isWhole) showRemarks(recording.opening.session, recording, player && { firstFrame: firstFrameTime(recording) - player.zero, seek: (position) => onChoose(player.zero + position) })
   try {
     const trail = await readTrail(recording, closed)

@@ -7,6 +7,7 @@ const [END, END_64, CENTRAL, LOCAL, DESCRIPTOR] = [22, 76, 46, 30, 24]
 const [STORED, DEFLATED] = [0, 8]
 const [ENCRYPTED, SIZES_FOLLOW, SHARED_FLAGS] = [1, 8, 0x809]
 const IN_ZIP64 = 0xffffffff
+const UNICODE_PATH = 0x7075
 
 function ensure(condition) {
   if (!condition) throw new PackagingError("damaged", "ZIP file")
@@ -73,10 +74,21 @@ async function readDirectory(directory, data) {
     ensure(hasMagic(header, 0, "PK\x03\x04") && own.nameLength === nameLength && same(header.subarray(LOCAL), name))
     ensure(method === own.method && [STORED, DEFLATED].includes(method) && !((flags ^ own.flags) & SHARED_FLAGS))
     if (!(flags & SIZES_FOLLOW)) ensure(own.crc === crc && [packed, IN_ZIP64].includes(own.packed) && [size, IN_ZIP64].includes(own.size))
+    const alias = aliasOf(textOf(name), directory.subarray(extraAt, extraAt + extraLength))
     const start = offset + LOCAL + nameLength + own.extraLength
-    members.push({ offset, start, stop: start + packed, name: textOf(name), isDeflated: method === DEFLATED && packed > 0, crc, size })
+    members.push({ offset, start, stop: start + packed, name: textOf(name), alias, isDeflated: method === DEFLATED && packed > 0, crc, size })
   }
   return members
+}
+
+/** Returns the other file name that `unzip` would give a member, or null. */
+function aliasOf(name, extra) {
+  for (let at = 0; at + 4 <= extra.length; ) {
+    const [kind, length] = numbersAt(extra, at, 2, 2)
+    const path = textOf(extra.subarray(at + 9, (at += 4 + length))) // after a version and a CRC
+    if (kind === UNICODE_PATH && path.split("/").pop() !== name.split("/").pop()) return path
+  }
+  return null
 }
 
 function widen(numbers, extra) {
