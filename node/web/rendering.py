@@ -22,6 +22,7 @@ from node.web.forms.refusals import refusal_of, untranslated
 from node.web.forms.state import FormState, RefusedForm, refused_form
 from node.web.pages.i18n import Localizer, commands, iso, sentence, zone
 from node.web.settings.groups import label_of
+from pipeline.proofs.extent import joined_gaps
 from pipeline.proofs.rights import Right
 
 HERE: Final = Path(__file__).parent
@@ -34,7 +35,7 @@ TEMPLATES: Final = Environment(
     trim_blocks=True,
     lstrip_blocks=True,
 )
-TEMPLATES.globals |= {"iso": iso, "zone": zone}
+TEMPLATES.globals |= {"iso": iso, "zone": zone, "joined_gaps": joined_gaps}
 TEMPLATES.globals |= {"advice_for": advice_for, "page_links": PAGE_LINKS}
 TEMPLATES.globals["is_desktop_session"] = is_desktop_session
 TEMPLATES.globals["rights"] = {right.value: right for right in Right}

@@ -25,6 +25,7 @@ pytestmark = pytest.mark.component
         ("access status", "unknown command 'status': did you mean `list`? (see `lucid-node access --help`)"),
         ("access change laptop --idle 15", "add a unit, as in 15m or 8h (see `lucid-node access change --help`)"),
         ("keys exprot", "unknown command 'exprot': did you mean `export`? (see `lucid-node keys --help`)"),
+        ("stop", "unknown command 'stop': `lucid-node shares stop` ends sharing, `lucid-node quit` stops the node"),
         ("xyzzy", "unknown command 'xyzzy' (see `lucid-node --help`)"),
         ("record --durtion 5s", "--durtion 5s: did you mean `--duration`? (see `lucid-node record --help`)"),
         (

@@ -1,7 +1,9 @@
 """The `sessions` listing: the newest page on a terminal, and combined filters by time, duration, state and text."""
 
 import io
+import os
 import random
+import subprocess
 from collections.abc import Callable
 from datetime import UTC, datetime
 from itertools import combinations
@@ -11,14 +13,17 @@ from typing import Any
 import pytest
 import trio
 
+from consensus.signing import KeyPair
 from node import cli
 from node.home.data_directory import Home
 from node.sessions import summaries
 from node.sessions.open_home import open_store
 from node.sessions.summaries import TABLE
 from node.store import Delete, Key, Put
+from pipeline.programs import python_command
 from tests.bench.sessions import BEGAN_MS, EVERY_MS, fill
 from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.proofs.long_recordings import record_desktop
 
 __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
@@ -111,6 +116,23 @@ def test_terminal_shows_only_newest_page_by_default(
     listed = [line[:12] for line in shown.splitlines() if line[:12].strip() and line[0] in "0123456789abcdef"]
     assert listed == [row["session"][:12] for row in many[-count:]]
     assert (f"the newest {count}" in shown) == (count < COUNT)
+
+
+def test_table_has_local_times_and_the_length_guests_and_gaps_of_the_player(home: Path) -> None:
+    guest = KeyPair.from_seed(bytes(32))
+    made = record_desktop(seconds=6, home=Home(home), pause_s=(2, 4), guest=guest)
+    assert len(made.manifest.gaps) == 3, "one pause, in each stream"
+    started = f"{datetime.fromtimestamp(made.opening.started / 1000 + 9 * 3600, UTC):%Y-%m-%d %H:%M:%S} JST"
+
+    def printed(word: str) -> str:
+        command = python_command("node", "--home", str(home), word)
+        return subprocess.run(
+            command, env=os.environ | {"TZ": "JST-9"}, capture_output=True, text=True, check=False
+        ).stdout
+
+    _, row, gaps = printed("sessions").splitlines()
+    assert (row.split()[1:7], gaps) == ([*started.split(), "sealed", "0:06", "1"], "  1 gap")
+    assert started in printed("status")
 
 
 def test_listing_reads_only_the_records_it_needs(

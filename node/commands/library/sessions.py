@@ -46,7 +46,7 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
     has_network = home.network.exists()
     if rows:
         columns = f"{'copies':>7}{'sealed':>12}  chain" if has_network else f"{'sealed':>12}  protection"
-        console.say(f"{'session':<14}{'started':<26}{'state':<11}{'length':>8}{'guests':>8}{columns}")
+        console.say(f"{'session':<14}{'started':<25}{'state':<11}{'length':>8}{'guests':>8}{columns}")
     if not console.as_json:
         for row, extent in zip(rows, extents_of(LocalSessions.of(home), rows), strict=True):
             console.say(*_lines(row, extent, has_network=has_network))
@@ -146,7 +146,7 @@ def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: boo
     state = _on_chain(row["chain"]) if has_network else where
     former = [f"anchors on {name}" for name in row["former_networks"] or ()]
     columns = f"{figures:<{35 if has_network else 0}}  {'; '.join(filter(None, [state, *former]))}"
-    yield f"{row['session'][:12]:<14}{started:<26}{row.get('recorder') or row['state']:<11}{columns}".rstrip()
+    yield f"{row['session'][:12]:<14}{started:<24} {row.get('recorder') or row['state']:<11}{columns}".rstrip()
     if extent is not None and extent.gaps:
         yield f"  {format_count(extent.gaps, 'gap')}"
     if row["device"]:

@@ -78,7 +78,7 @@ def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
     tokens = LocalSessions.of(home).timestamps
     return {
         "chosen": chosen,
-        "undated": sum(
+        "is_undated": any(
             warnings is not None and warnings.no_anchors is not None and tokens.load(each).encoded is None
             for each, (_, warnings) in zip(records, warned, strict=True)
         ),

@@ -33,7 +33,6 @@ from node.web.rendering import page
 from node.web.request_log import add_log_details, logs, viewed_session
 from node.web.session_pages.descriptions import titles_of
 from pipeline.proofs.deletion import deletion_to_json
-from pipeline.proofs.extent import joined_gaps
 from pipeline.proofs.link_guests import event_incidents, link_participants
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.policy import extract_policy, verify_policy
@@ -88,7 +87,6 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
         "chain": anchors.get(name),
         "deletion": None if gone is None else deletion_to_json(gone),
         "policy": _policy(kept),
-        "joined_gaps": joined_gaps(manifest.gaps) if manifest else [],
         "incidents": event_incidents(manifest) if manifest else [],
         "observers": [one.key.hex() for one in manifest.participants if one.role is Role.OBSERVER] if manifest else [],
         "link_guests": [key.hex() for key in link_participants(manifest)] if manifest else [],

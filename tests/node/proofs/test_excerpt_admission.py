@@ -121,12 +121,12 @@ async def test_export_page_offers_an_exhibit_from_the_admission(tmp_path, monkey
         await signed_in(client, accounts)
         page = (await client.get(f"{session}/export")).text
         assert "before the first guest joined at 0:45" in page
-        assert "1 session here has no independent timestamps" in page
+        assert "This recording has no independent timestamps" in page
         preview = (await client.get(re.search('href="([^"]*)">Export from when the guest joined', page)[1])).text
         assert ["cut only every ten seconds" in preview, "Inbox" in preview] == [True, False]
         form = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', preview))
         form |= {"passphrase": PHRASE, "again": PHRASE, "exhibit": "1"}
-        assert (await client.post(f"{session}/excerpt", data=form)).status_code == 400
+        assert (await client.post(f"{session}/excerpt", data=form)).status_code == 409
         for version, choice in ((2, {}), (1, {"old_exhibit": "1"})):
             answer = await client.post(f"{session}/excerpt", data=form | choice | {"accept_limits": "1"})
             assert version_of(BytesIO(answer.content)) == version

@@ -312,6 +312,15 @@ def test_an_index_with_earlier_folding_is_searched_and_then_folded_again(home: P
     assert [len(hits(typed, word)) for word in ("Łódź", "lodz", "12500")] == [1, 1, 1]
 
 
+def test_the_name_in_a_title_is_found_without_the_index(home: Path, typed: Typed) -> None:
+    guests = [Participant(Role.CLIENT, bytes.fromhex(GUEST), bytes(64))]
+    visited = add(home, "visited", trail=TRAIL, guests=guests)
+    assert (hits(typed, "ann"), hits(typed, "setup.exe")) == ([("guest", None, "Ann")], [])
+    assert hits(typed, "ann", "--kind", "label") == []
+    assert typed("delete", visited, "--yes")[0] == 0
+    assert hits(typed, "ann") == []
+
+
 def test_a_named_guest_is_found_without_the_index_and_within_dates(home: Path, typed: Typed) -> None:
     guests = [
         Participant(Role.CLIENT, bytes(32), bytes(64)),
