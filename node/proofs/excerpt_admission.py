@@ -106,3 +106,5 @@ def _events(trail: Iterable[bytes]) -> Iterator[_Event]:
                 match json.loads(line):
                     case {"t": int(at), "k": str(kind)} as fields:
                         yield _Event(end - len(line.lstrip()), at, kind, fields)
+                    case _:
+                        pass

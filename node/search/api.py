@@ -23,6 +23,7 @@ from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
 from node.sessions.records import SessionRecords
+from node.sessions.storage.tiers import chunks_of
 
 IDLE_S: Final = 3600.0
 """The time after the last search at which the memory that searching needs is released."""
@@ -85,7 +86,7 @@ class SearchApi:
     def _given_names(self, records: SessionRecords) -> dict[str, str]:
         opening = records.opening
         secret = partial(self._opened.secrets.session_secret, opening.key_generation, opening.session)
-        return given_names(records, self._opened.chunks, secret)
+        return given_names(records, chunks_of(self._opened.home), secret)
 
     async def _resolve(self, prefix: str) -> SessionId:
         if not is_id_prefix(prefix):

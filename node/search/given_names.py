@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from node.sessions.records import SessionRecords
-from node.store.chunks.files import ChunkFiles
+from node.store.chunks.tiers import TieredChunks
 from node.text.ordinary_text import clean_line
 from pipeline.sealing.restore import read_chunk
 from pipeline.sealing.seal import SessionKeys
@@ -18,7 +18,7 @@ TRAIL_BYTES: Final = 8 << 20
 _NAME_EVENT: Final = re.compile(rb'^[ \t]*\{.*"k": ?"name".*$', re.MULTILINE)
 
 
-def trail_start(records: SessionRecords, files: ChunkFiles, secret: Callable[[], bytes]) -> Iterator[bytes]:
+def trail_start(records: SessionRecords, files: TieredChunks, secret: Callable[[], bytes]) -> Iterator[bytes]:
     """Yield the start of the audit trail, as far as it is on this disk: a list must not wait for a download."""
     opening = records.opening
     keys = None
@@ -39,10 +39,12 @@ def names_in(part: bytes) -> dict[str, str]:
             match json.loads(line):
                 case {"k": "name", "node": str(node), "name": str(given)}:
                     names[node] = clean_line(given)
+                case _:
+                    pass
     return names
 
 
-def given_names(records: SessionRecords, files: ChunkFiles, secret: Callable[[], bytes]) -> dict[str, str]:
+def given_names(records: SessionRecords, files: TieredChunks, secret: Callable[[], bytes]) -> dict[str, str]:
     """Return the names of a closed session's guests. Blocks; raises CommandError or DamagedChunkError."""
     guests = {guest.key.hex() for guest in records.manifest.participants} if records.manifest else set()
     names = dict[str, str]()

@@ -34,6 +34,7 @@ from node.web.auth import (
 )
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
+from node.web.pages.overview import HomeWithDefaults
 from node.web.playback.recordings import Recordings, session_secret
 from node.web.playback.routes import stream_while_allowed, video
 from node.web.proofs import bundle_warnings
@@ -82,7 +83,7 @@ def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
             warnings is not None and warnings.no_anchors is not None and tokens.load(each).encoded is None
             for each, (_, warnings) in zip(records, warned, strict=True)
         ),
-        "requests_timestamps": home.config().timestamps == "on",
+        "requests_timestamps": HomeWithDefaults(home.path).config().timestamps == "on",
         "size": sum(chunk.size for each in records for chunk in each.chunks),
         "fingerprints": [*dict.fromkeys(fingerprint(each.opening.identity) for each in records)],
         "free_text": [*dict.fromkeys(free_text)],
