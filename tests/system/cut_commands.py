@@ -232,10 +232,10 @@ PAYOUTS = (
 """For five nodes and a TRON sandbox, after `payout setup` and a period with income."""
 STAGES = (
     "0 payout migrate --compliance {account} --out migrated --yes",
-    "0 payout upgrade --reference-fee 4 --period 100 --out upgraded --yes",
+    "0 payout upgrade --reference-fee 4 --period 12 --out upgraded --yes",
 )
 """For the author of a network with routers of version 1."""
-GO_LIVE = ("0 payout go-live --usdt {usdt} --period 200 --out live --yes",)
+GO_LIVE = ("0 payout go-live --usdt {usdt} --period 20 --out live --yes",)
 AFTER_DELAYS = (
     "0 wallet claim --yes",
     "0 treasury apply --out apply.order",
