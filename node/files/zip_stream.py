@@ -81,8 +81,9 @@ def _block(data: bytearray) -> bytes:
 
 
 def _shared_fields(version: int, entry: ZipEntry) -> bytes:
-    year, month, day, hours, minutes, seconds = entry.modified[:6]
-    date, clock = max(0, year - 1980) << 9 | month << 5 | day, hours << 11 | minutes << 5 | seconds // 2
+    modified = entry.modified
+    date = max(0, modified.tm_year - 1980) << 9 | modified.tm_mon << 5 | modified.tm_mday
+    clock = modified.tm_hour << 11 | modified.tm_min << 5 | modified.tm_sec // 2
     return struct.pack("<5H", version, _FLAGS, zlib.DEFLATED, clock, date)
 
 

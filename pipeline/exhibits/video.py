@@ -11,7 +11,6 @@ import struct
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
 from itertools import chain, islice, repeat
 from typing import IO, Final, NamedTuple
 
@@ -49,14 +48,14 @@ class _TimedSample(NamedTuple):
     is_key: bool = False
 
 
-@dataclass(slots=True)
 class Stretch:
     """Consecutive samples of the video, from a keyframe on, whose pictures have one size."""
 
-    start_ms: int
-    size: tuple[int, int]
-    samples: int = 0
-    data_bytes: int = 0
+    def __init__(self, start_ms: int, size: tuple[int, int]) -> None:
+        self.start_ms = start_ms
+        self.size = size
+        self.samples = self.data_bytes = 0
+        """They grow while the video is measured."""
 
 
 class ExhibitVideo:

@@ -17,7 +17,7 @@ const [TICKS_PER_MS, SOUND_FRAME_TICKS, DRIFT_TICKS, LAST_FRAME_MS] = [48, 1024,
 const KEYFRAME_FLAGS = 0x02000000
 const SILENCE = unhex("210049900219002380")
 const MATRIX = [0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000]
-const HEAD_BYTES = 48
+const [VERSION_BYTES, HEAD_BYTES] = [16, 48]
 const [PIECE_BYTES, PIECE_PARTS] = [2 ** 20, 4096]
 const [NEWLINE, SPACE, TAB] = [10, 32, 9]
 
@@ -53,7 +53,7 @@ function exhibitDirectory(files) {
 export async function findExhibit(all, aliases) {
   const prefix = exhibitDirectory(all)
   if (prefix === null) return null
-  const stated = lettersOf(await bytesOf(all.get(`${prefix}lucid-exhibit`)?.slice(0, 16) ?? new Blob()))
+  const stated = lettersOf(await bytesOf(all.get(`${prefix}lucid-exhibit`)?.slice(0, VERSION_BYTES) ?? new Blob()))
   const version = /^[1-9][0-9]*\n$/.test(stated) ? Number(stated) : null
   const [files, others] = [new Map(), []]
   for (const [path, data] of all) {
