@@ -10,7 +10,6 @@ import pytest
 
 from node.control.client import stop_daemon
 from node.home.data_directory import Home
-from node.jobs.directory import stored_jobs
 from node.sessions.keys.key_restore_test import load_key_test
 from node.virtual_desktops.x_server import virtual_display
 from node.wallet.new_home import unlock_home
@@ -76,11 +75,7 @@ async def record(owner: Owner) -> None:
 async def share(owner: Owner) -> None:
     await owner.tab.send("/remote/share")
     await owner.tab.press(label="Stop sharing")
-    await awaited("end", lambda: all(job.has_ended for job in stored_jobs(owner.home.jobs)))
-    await owner.open("/sessions")
-    await owner.tab.press(".session b", label="Shared, but no guest came")
-    await owner.tab.says("No guest was admitted, so nothing was recorded.")
-    assert not await owner.tab.run("return !!document.querySelector('main .notice')")
+    await awaited("end", lambda: owner.tab.run("return !document.body.innerText.includes('Stop sharing')"))
 
 
 async def connect(owner: Owner) -> None:

@@ -17,6 +17,7 @@ from node.web.accounts import ROLES
 from node.web.pages.overview import Diagnoses, overview
 from node.web.session_pages.descriptions import DescribedGuest, Description, SessionTitle
 from pipeline.proofs.manifest import GapNote, Incident, Participant, Role
+from pipeline.proofs.wording import AWAITING_GUEST
 from pipeline.stream import Stream
 from tests.node.web.rendering import render
 from tests.pipeline.sessions import small
@@ -121,6 +122,10 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
     assert not any(word in alone.lower() for word in ("replica", "chain"))
     moved = values | {"row": row | {"former_networks": ["club"]}, "has_network": False}
     assert "anchors on club" in render("session.html", **moved)
+    wait = replace(manifest, complete=True, gaps=(GapNote(Stream.VIDEO, 0, AT, Millis(AT + 1), AWAITING_GUEST),))
+    unvisited = {"manifest": wait, "named": SessionTitle("", Description(is_unvisited=True), "", ""), "deletion": None}
+    page = render("session.html", **values | unvisited)
+    assert ["No guest was admitted" in page, AWAITING_GUEST in page, "Ended early" in page] == [True, False, False]
     many = replace(manifest, gaps=manifest.gaps * 300, incidents=manifest.incidents * 250)
     long = render("session.html", **values | {"manifest": many, "incidents": many.incidents})
     assert (long.count("&lt;i&gt;screen"), long.count("a clock was set")) == (300, 250)
