@@ -190,6 +190,7 @@ class Machine:
                 elif failure:
                     # A refusal is right only if the work is done, and the finished command is refused too.
                     missing = states[0].keys() - contents(self.data, self.user).keys()
+                    missing.discard("user/cursor")  # it follows its export, so entries may repeat but none is skipped
                     if missing or not refusal or failure[0] != refusal[0]:
                         self._report(words, moment, f"cannot be repeated: {failure}; lacks {[*missing][:5]}")
                 if (self.user / "etc").exists():
