@@ -133,8 +133,7 @@ def _format_storage(storage: ChainStorage) -> str:
     return ", ".join(parts)
 
 
-def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: bool) -> Iterator[str]:
-    """Yield a session's table row, followed by its annotations."""
+def _table_row(row: ListedSession, extent: SessionExtent | None, *, has_network: bool) -> str:
     started = "" if row["started"] is None else format_local_time(row["started"])
     protection = row["protection"]
     figures = where = ""
@@ -146,13 +145,18 @@ def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: boo
     state = _on_chain(row["chain"]) if has_network else where
     former = [f"anchors on {name}" for name in row["former_networks"] or ()]
     columns = f"{figures:<{35 if has_network else 0}}  {'; '.join(filter(None, [state, *former]))}"
-    yield f"{row['session'][:12]:<14}{started:<24} {row.get('recorder') or row['state']:<11}{columns}".rstrip()
+    return f"{row['session'][:12]:<14}{started:<24} {row.get('recorder') or row['state']:<11}{columns}".rstrip()
+
+
+def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: bool) -> Iterator[str]:
+    """Yield a session's table row, followed by its annotations."""
+    yield _table_row(row, extent, has_network=has_network)
     if extent is not None and extent.gaps:
         yield f"  {format_count(extent.gaps, 'gap')}"
     if row["device"]:
         yield f"  device {row['device']}"
-    if has_network and protection is not None and protection["backups"]:
-        yield f"  {where}"
+    if has_network and (protection := row["protection"]) is not None and protection["backups"]:
+        yield f"  {describe_protection(protection)}"
     if (gone := row["deletion"]) is not None:
         why = f": {gone['reason']}" if gone["reason"] else ""
         yield f"  deleted at {format_local_time(gone['at'])} by its {gone['cause']}{why}"

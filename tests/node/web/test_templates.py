@@ -124,7 +124,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
     assert "anchors on club" in render("session.html", **moved)
     wait = replace(manifest, complete=True, gaps=(GapNote(Stream.VIDEO, 0, AT, Millis(AT + 1), AWAITING_GUEST),))
     unvisited = {"manifest": wait, "named": SessionTitle("", Description(is_unvisited=True), "", ""), "deletion": None}
-    page = render("session.html", **values | unvisited)
+    page = render("session.html", **values | unvisited | {"row": row})
     assert ["No guest was admitted" in page, AWAITING_GUEST in page, "Ended early" in page] == [True, False, False]
     many = replace(manifest, gaps=manifest.gaps * 300, incidents=manifest.incidents * 250)
     long = render("session.html", **values | {"manifest": many, "incidents": many.incidents})
