@@ -99,7 +99,7 @@ class CommandParser(argparse.ArgumentParser):
         self.take_words: Callable[[argparse.Namespace, list[str]], None] | None = None
         """Takes the positional arguments after an option, for which argparse has no place once it has read a list."""
         self._examples: Sequence[str] = ()
-        self._preferred_options = set[str]()
+        self._preferred_options = list[tuple[str, ...]]()
         self._definition: Callable[[CommandParser], None] | None = None
         self._command_action: argparse._SubParsersAction[CommandParser] | None = None
 
@@ -150,13 +150,17 @@ class CommandParser(argparse.ArgumentParser):
         )
 
     def keep_abbreviations(self, *options: str) -> None:
-        """Keep the abbreviations of released options valid when a later option starts with the same letters."""
-        self._preferred_options.update(options)
+        """Keep the abbreviations of released options valid when a later option starts with the same letters.
+
+        The options of an earlier call win over those of a later one.
+        """
+        self._preferred_options.append(options)
 
     def _get_option_tuples(self, option_string: str) -> Any:
         """Return the options that an abbreviation may mean. argparse rejects it as ambiguous if there are several."""
         matches = super()._get_option_tuples(option_string)
-        preferred = [match for match in matches if match[1] in self._preferred_options]
+        by_age = ([match for match in matches if match[1] in options] for options in self._preferred_options)
+        preferred = next(filter(None, by_age), [])
         # An option and its aliases are one candidate.
         candidates = [*{match[0]: match for match in preferred or matches}.values()]
         is_program = self.name == self.prog

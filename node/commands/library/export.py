@@ -332,4 +332,5 @@ def define_export(parser: CommandParser) -> None:
     parser.add_argument(
         "--yes", action="store_true", help="accept what the excerpt cannot prove or hide without asking"
     )
-    parser.keep_abbreviations("--exclude", "--exhibit", "--from-genesis", "--in-page", "--with-chunks")
+    parser.keep_abbreviations("--exclude", "--from-genesis", "--in-page", "--with-chunks")
+    parser.keep_abbreviations("--exhibit")
