@@ -49,7 +49,7 @@ ELSEWHERE = {
         "call.waits chain.resumed chain.silent pool.left transaction.left transfer.unknown tron.sent"
     ),
     "it is a notice about the network file, not failed work": "chain.none",
-    "it is repaired or repeated at once": "checkpoint.skipped replica.damaged",
+    "it is repaired or repeated at once": "checkpoint.skipped replica.damaged replica.refused",
     "the updater's timer does the same work within minutes": "update.boot_start",
     "a peer is at fault": (
         "chain.double chain.refused frame.rejected index.page_missing peer.banned replica.rejected revision.unchecked "

@@ -42,6 +42,7 @@ class Simulation:
     sending_ms: int = 0
     resized_in_grab: Area | None = None
     away: str = ""
+    held_until: int = 0
     fps: int = 1000 // INTERVAL
     rate: float = float("inf")
     key: bool = False
