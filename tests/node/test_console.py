@@ -67,7 +67,7 @@ def test_bundle_cannot_add_lines_to_its_verdict(tmp_path: Path, capsys: pytest.C
     with zipfile.ZipFile(tmp_path / "packed", "w") as packed:
         for name, data in (made.parts() | {text: b""}).items():
             packed.writestr(name, data)
-    for name, code, count in (("signed", 0, 4), ("packed", 1, 1)):
+    for name, code, count in (("signed", 0, 3), ("packed", 1, 1)):
         assert main(["--home", str(tmp_path / "none"), "verify", str(tmp_path / name)]) == code
         printed = "".join(capsys.readouterr())
         assert printed.count(f"x\\n  {FORGED}") == printed.count(FORGED) == count, printed

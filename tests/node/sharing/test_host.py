@@ -77,7 +77,7 @@ async def test_owner_without_an_indicator_is_told_how_to_admit_and_stop(
     context = HostContext(Home(tmp_path), KEYS[0], request, SharedDisplay(":1"), unused, observer, print)
     host = SharingHost(context, Recorder(), OPENING, tmp_path, Devices(NoInputInjector(), unused, {}))
     async with trio.open_nursery() as nursery:
-        await host._take_display(nursery, None)
+        await host._take_display(nursery, None, has_web_ui=False)
         nursery.cancel_scope.cancel()
     (message,) = told
     assert all(part in message for part in ("no indicator", "`lucid-node shares`", "web UI"))
