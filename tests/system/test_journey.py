@@ -45,7 +45,9 @@ async def share(tab: Browser) -> None:
     await tab.press("a[href='/remote/share']")
     await sees(tab, "What to share")
     await tab.send("/remote/share", label="Help with the printer")
-    await sees(tab, "Send this link to your guest")
+    await sees(tab, "Send this to your guest")
+    await tab.press("main button", label="Record from now")
+    await sees(tab, "Whatever you do on this desktop is recorded")
     await tab.press("header a", label="Home")
     await awaited("home page", lambda: tab.run("return location.pathname === '/'"))  # both pages say this:
     await sees(tab, "A desktop is shared")

@@ -111,8 +111,8 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
     events = [json.loads(line) for line in trail.read_text().splitlines()]
     counts = sum((Counter(event["n"]) for event in events if event["k"] in {"key", "button"}), Counter[str]())
     assert counts == {"char": len("Hello" + "v" + "seen" * 2), "1": 4}
-    (joined,) = {event["node"] for event in events if event["k"] == "guest"}
-    assert {event.get("node") for event in events if event["k"] in {"key", "button"}} == {joined}
+    typist, _latecomer = dict.fromkeys(event["node"] for event in events if event["k"] == "guest")
+    assert {event.get("node") for event in events if event["k"] in {"key", "button"}} == {typist}
 
 
 @pytest.mark.long
