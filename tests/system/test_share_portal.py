@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from node.sharing.connections.guest_rights import CONFIRMING
-from node.sharing.host.owner_view import NO_INDICATOR, UNREACHABLE
+from node.sharing.host.owner_view import NO_INDICATOR, REPLY_BY_COMMAND, UNREACHABLE
 from node.sharing.host.portal_consent import WITHHELD
 from node.sharing.indicator.view import ARMING_S
 from node.sharing.input.devices import WINDOW_ONLY
@@ -201,7 +201,7 @@ async def test_owner_and_guest_are_told_the_true_state(home: Path, monkeypatch: 
                 await notified(desktop, "has connected.")
                 for text in (b"first", b"<b>second</b>\nline"):
                     await guest.send(Kind.CHAT, text)
-                await notified(desktop, "writes: &lt;b&gt;second&lt;/b&gt; line")
+                await notified(desktop, f"writes: &lt;b&gt;second&lt;/b&gt; line ({REPLY_BY_COMMAND})")
                 notifications = await desktop.owner.notifications()  # without a network, one may be about the link
                 assert [shown.buttons for shown in notifications if UNREACHABLE not in shown.body] == [(), ()]
                 await check_request_across_lock_and_dialog(desktop, share, guest)
