@@ -322,8 +322,8 @@ async def test_key_is_not_written_after_the_server_has_stalled(tmp_path, monkeyp
 async def test_key_arrives_once_if_the_server_stalls_before_its_release(repeats, tmp_path, monkeypatch):
     fake_input = xtest.fake_input
 
-    def release_late(connection, kind, code):
-        fake_input(connection, kind, code, time=900 if kind == X.KeyRelease and code != NO_KEY else 0)
+    def release_late(connection, kind, code, **fields):
+        fake_input(connection, kind, code, time=900 if kind == X.KeyRelease and code != NO_KEY else 0, **fields)
 
     async with desktop(tmp_path) as owner:
         set_key_repeat(owner.display, is_on=repeats)
