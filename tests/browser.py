@@ -156,6 +156,8 @@ class Browser:
 
     async def open(self, wanted: dict[str, Any]) -> None:
         """Start the browser as soon as its driver accepts connections."""
+        # The driver's own limit of 30 s is too short for the accessibility scan on a busy machine.
+        wanted = {"timeouts": {"script": self._timeout_s * 1_000}, **wanted}
         with trio.fail_after(START_S):
             while not self._session:
                 try:
