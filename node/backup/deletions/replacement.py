@@ -34,7 +34,7 @@ from node.wallet.passphrases import public_node_id
 from node.wallet.vault import Secrets
 
 ORIGINAL_IS_BACK: Final = (
-    "the computer that this one was restored from is in use again, and its backups put back what you deleted here: "
+    "the computer that this one was restored from is in use again, and its backups can undo your deletions here: "
     "stop using one of the two, or give each its own backup disk"
 )
 
