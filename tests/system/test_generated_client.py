@@ -36,6 +36,7 @@ REFUSED = {
     "desk": "no desktop is shared",
     "govern": "no proposal exists",
     "send_coins": "the recipient is not an account",
+    **dict.fromkeys(("ping", "lookup"), "no member has the example name"),
     **dict.fromkeys(("payroll", "payouts", "pause_payouts", "tron_account", "tron_order"), "there are no payouts"),
 }
 """Operations that this node answers with an error, which the client must parse too, and why."""
