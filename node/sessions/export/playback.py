@@ -25,9 +25,14 @@ CACHED_CHUNKS_MAX: Final = 4
 """The number of decrypted chunks that are cached in memory, of up to 16 MB each."""
 
 
+def has_only_waited(gaps: Sequence[GapNote], chunks: Sequence[Chunk]) -> bool:
+    """Return whether a session waited for its first guest and has no picture."""
+    return waited_ms(gaps) > 0 and not any(chunk.plain for chunk in chunks if chunk.stream is Stream.VIDEO)
+
+
 def check_has_picture(gaps: Sequence[GapNote], chunks: Sequence[Chunk]) -> None:
     """Raise UnavailableError if a session has only waited for its first guest."""
-    if waited_ms(gaps) and not any(chunk.plain for chunk in chunks if chunk.stream is Stream.VIDEO):
+    if has_only_waited(gaps, chunks):
         raise UnavailableError("this session has no video: it ended while it was waiting for its first guest")
 
 

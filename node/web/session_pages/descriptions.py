@@ -24,6 +24,7 @@ from node.proofs.excerpt_admission import admission_time, recorded_before
 from node.search.given_names import names_in, trail_start
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.device_notes import device_in, device_of_open_session
+from node.sessions.export.playback import has_only_waited
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import SessionRecords
@@ -34,10 +35,9 @@ from node.web.accounts import Scope
 from node.web.pages.i18n import Localizer
 from node.web.playback.recordings import session_secret
 from node.web.rendering import localizer_of
-from pipeline.proofs.extent import recorded_ms, waited_ms
+from pipeline.proofs.extent import recorded_ms
 from pipeline.proofs.manifest import first_frame_time
 from pipeline.sealing.restore import DamagedChunkError
-from pipeline.stream import Stream
 
 KEPT: Final = 2_000
 """The number of closed sessions whose description stays in memory."""
@@ -154,14 +154,13 @@ def _from_records(records: SessionRecords) -> Description:
     opening, manifest = records.opening, records.manifest
     keys = dict.fromkeys(participant.key.hex() for participant in manifest.participants) if manifest else {}
     ended = manifest.ended if manifest else None
-    has_picture = any(chunk.plain for chunk in records.chunks if chunk.stream is Stream.VIDEO)
     return Description(
         opening.started,
         ended,
         opening.codec != "bytes",
         guests=tuple(map(DescribedGuest, keys)),
         length_ms=recorded_ms(opening, records.chunks, ended) if ended else 0,
-        is_unvisited=manifest is not None and waited_ms(manifest.gaps) > 0 and not has_picture,
+        is_unvisited=manifest is not None and has_only_waited(manifest.gaps, records.chunks),
     )
 
 
