@@ -9,7 +9,7 @@ import math
 import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import Annotated, Any, Final
 from urllib.parse import parse_qsl
 
@@ -68,6 +68,17 @@ class RequestRateLimiter:
         if full_at - now > self._most * gain_s:
             raise RateLimitError(full_at - now - self._most * gain_s)
         self._full_at[name] = full_at
+
+    @contextmanager
+    def guess(self, name: str) -> Iterator[None]:
+        """Count the check of a secret, unless it passes. Raises RateLimitError.
+
+        It is counted while it runs, so that simultaneous guesses are limited too.
+        """
+        self.take(name)
+        yield
+        if name in self._full_at:
+            self._full_at[name] -= 1 / self._each_s
 
 
 def accounts(request: Request) -> Accounts:

@@ -40,9 +40,9 @@ async def check_launcher(request: Request, who: Visitor, sent: Form) -> None:
 
 async def _check_passphrase(request: Request, typed: str) -> None:
     home: Home = request.app.state.ask.home
-    request.app.state.attempts.take("vault passphrase")  # no account's name has a space
     try:
-        await trio.to_thread.run_sync(lambda: open_typed(vault_bytes(home), typed), limiter=PASSPHRASE_CHECKS)
+        with request.app.state.attempts.guess("vault passphrase"):  # no account's name has a space
+            await trio.to_thread.run_sync(lambda: open_typed(vault_bytes(home), typed), limiter=PASSPHRASE_CHECKS)
     except WrongPassphraseError:
         raise CheckFailedError(
             "this passphrase is wrong: enter the one that unlocks Lucid", ErrorId.PASSPHRASE_WRONG

@@ -108,10 +108,10 @@ async def change_vault_passphrase(request: Request, ask: DaemonClientDep, sent: 
 async def remember_vault_passphrase(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Start the node at each login, and let the desktop's keyring unlock it."""
     home = ask.home
-    request.app.state.attempts.take("vault passphrase")
-    await trio.to_thread.run_sync(
-        lambda: unlock_at_login(home, open_typed(vault_bytes(home), sent["vault"])[0]), limiter=PASSPHRASE_CHECKS
-    )
+    with request.app.state.attempts.guess("vault passphrase"):
+        await trio.to_thread.run_sync(
+            lambda: unlock_at_login(home, open_typed(vault_bytes(home), sent["vault"])[0]), limiter=PASSPHRASE_CHECKS
+        )
     return see_other("/keys#keyring")
 
 

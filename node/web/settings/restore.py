@@ -81,8 +81,8 @@ async def start_adding(request: Request, ask: DaemonClientDep, who: Authenticate
     """List the backups, or start adding sessions. Both need the vault's passphrase."""
     source = RestoreSource.from_form(sent, needs_passphrase=False)
     await check_totp_if_remote(request)
-    request.app.state.attempts.take(f"restore {who.name}")
-    _, secrets = await ask.run_in_thread(lambda home: open_typed(vault_bytes(home), source.passphrase))
+    with request.app.state.attempts.guess(f"restore {who.name}"):
+        _, secrets = await ask.run_in_thread(lambda home: open_typed(vault_bytes(home), source.passphrase))
     running: AdditionAttempt | None = request.app.state.addition
     if running is None or not running.thread.is_alive():
         request.app.state.addition = AdditionAttempt(ask.home, source, secrets)

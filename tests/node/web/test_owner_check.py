@@ -50,6 +50,16 @@ async def test_disk_is_added_and_retired_with_the_passphrase(owner: Operator) ->
     assert not any(PHRASE.encode() in file.read_bytes() for file in owner.home.path.rglob("*") if file.is_file())
 
 
+async def test_only_wrong_passphrases_count_as_attempts(owner: Operator) -> None:
+    owner.client.app.state.attempts = RequestRateLimiter(2, 1, now=lambda: 0)
+    typed = [PHRASE, PHRASE, "misremembered", PHRASE, "misremembered", PHRASE]
+    statuses = []
+    for port, phrase in enumerate(typed, 1):
+        form = {"section": "reaching-tor", "tor_proxy": f"http://127.0.0.1:{port}", "vault": phrase}
+        statuses.append((await owner.post("/settings", form))[0])
+    assert statuses == [303, 303, 403, 303, 403, 429]
+
+
 @pytest.mark.parametrize(
     ("address", "form", "key"),
     [
