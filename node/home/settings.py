@@ -679,12 +679,12 @@ def validate(file: Path, text: str, table: Mapping[str, Any]) -> Config:
         for name, value in settings.items():
             if (key := SECTIONS[section].get(name)) is None:
                 advice = _advice_for_unknown(section, name)
-                errors.append(f"{_line_of(text, name)}{section}.{name} is not a setting; {advice}")
+                errors.append(f"{_line_of(text, section, name)}{section}.{name} is not a setting; {advice}")
                 continue
             try:
                 values[key] = SETTINGS[key].read(value)
             except ArgumentTypeError as error:
-                errors.append(f"{_line_of(text, name)}{section}.{name} {error}")
+                errors.append(f"{_line_of(text, section, name)}{section}.{name} {error}")
     mode = values.get("tor_mode", "")
     missing = [SETTINGS[key].name for key in _REQUIRED_BY_TOR_MODE.get(mode, ()) if not values.get(key)]
     errors += [f'tor.mode = "{mode}" needs tor.{name}' for name in missing]
@@ -698,9 +698,15 @@ def validate(file: Path, text: str, table: Mapping[str, Any]) -> Config:
     return Config(**values)
 
 
-def _line_of(text: str, name: str) -> str:
-    """Return the prefix "line N: " for the first line that starts with a name, or an empty string."""
+def _line_of(text: str, *path: str) -> str:
+    """Return the prefix "line N: " for the first line that names a section or a setting, or an empty string."""
+    header = list[str]()
     for number, row in enumerate(text.splitlines(), 1):
-        if re.match(rf"[\s\[]*{re.escape(name)}\b", row):
+        names = re.findall(r"[^\s\[\].\"']+", re.split(r"[=#]", row)[0])
+        if row.lstrip().startswith("["):
+            header, names = names, []
+        if re.search(r"=\s*{", row):
+            names += [name for name in path[1:] if name in row]
+        if tuple(header + names)[: len(path)] == path:
             return f"line {number}: "
     return ""

@@ -87,6 +87,8 @@ def test_nothing_is_sent_until_the_owner_agrees(owner: Owner) -> None:
         assert bundle.extractfile("lucid-bundle").read() == b"1\n"
     assert [authority.requests for authority in owner.authorities] == [[], []]
     assert owner.run("timestamps", "--on", "last")["received"] == len(owner.tokens(session)) == 4
+    owner.run("timestamps", "off", expected=2)
+    assert "lucid-node timestamps --off" in owner.errors
     owner.run("timestamps", "--off")
     assert owner.tokens(owner.record()) == []
 
