@@ -25,7 +25,8 @@ from tests.system.cut_stand_ins import STAND_INS
 from tests.system.power_cuts import SYNCS, LoopDisk, run, short_directory, without_syncs
 
 REBUILT = re.compile(
-    r"(^|/)(lock\.mdb|owner|\.reserve|[^/]*\.lock|lock|log|revision|\.cache/.*|cached-[^/]*|tor/(data/)?state)$"
+    r"(^|/)(lock\.mdb|owner|\.reserve|[^/]*\.lock|lock|log|revision|\.cache/.*|cached-[^/]*"
+    r"|tor(-commands)?/(torrc|(data/)?(state|control_auth_cookie)))$"
 )
 """Files that do not matter after a restart."""
 NOTICES = re.compile(r"/(admin-log|alerts)/")
@@ -108,6 +109,8 @@ class Machine:
         self.faults, self.cuts = [], 0
         self.program = ("node",)
         self.system_directories = ()
+        self.unfinished = set()
+        """The files that a running command is still writing."""
         self.save_server = lambda: lambda: None
         """Returns a function that puts a server back in its present state, which a boot from this moment must find."""
 
@@ -129,7 +132,7 @@ class Machine:
         seen, (data, user, _) = contents(self.data, self.user), self._cut()
         with data.mounted(), user.mounted():
             lost = _differing(seen, contents(data.path, user.path))
-        lost -= _differing(seen, contents(self.data, self.user))
+        lost -= _differing(seen, contents(self.data, self.user)) | self.unfinished
         return lost & self._lost(attempts - 1) if lost and attempts > 1 else lost
 
     def run(self, home, words, *, cuts_syncs=True, has_daemons=False, prefix=()):

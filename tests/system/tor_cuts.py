@@ -42,10 +42,12 @@ async def _visit(machine, tor):
             async with websocket(f"{url.replace('http', 'ws', 1)}desk") as page:
                 await watch(page, b"F")
                 await page.send_message(b'O["device"]')
+                machine.unfinished = {"user/visit.mp4"}
                 await run_beside_daemons(machine, WITH_GUEST, {})
                 machine.cut_while_running(guest, ["connect"])
             assert await connect.interrupt() == 0
         assert visit.stat().st_size
+        machine.unfinished = set()
         machine.cut_after(["connect"], has_daemons=True)
         assert (await share.interrupt(), await listener.interrupt()) == (0, 0)
 
