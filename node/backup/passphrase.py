@@ -8,7 +8,7 @@ from node.backup_destinations.repository import SnapshotSeries
 from node.backup_destinations.settings import KnownDestination, known_destinations, open_known
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
-from node.home.trial_restore import is_trial
+from node.home.trial_restore import is_trial, kind_of_restore
 from node.sessions.keys.key_calls import PassphraseChange
 from node.wallet.keyring import update_passphrase
 from node.wallet.passphrases import vault_bytes
@@ -55,7 +55,7 @@ def _store_vault_at(home: Home, secrets: Secrets, known: KnownDestination) -> No
     if known.is_away:
         raise UnavailableError("its disk is not connected")
     if is_trial(home.backups):
-        raise UnavailableError("this data directory is a trial restore")
+        raise UnavailableError(f"this data directory is {kind_of_restore(home.backups)}")
     with open_known(home, known.config) as store:
         if not any(series.list_snapshots(store) for series in SnapshotSeries.all_of(secrets)):
             raise UnavailableError("it has none of this node's snapshots")

@@ -23,10 +23,6 @@ from pipeline import durable
 REPLACE_COMMAND: Final = "`lucid-node backup replace-original`"
 UNTIL_REPLACED: Final = f"you delete it in the original too, or run {REPLACE_COMMAND}"
 """When the shared copies of a session that was deleted in a trial go, as a clause that follows "until"."""
-TRIAL_NOTICE: Final = (
-    "this data directory is a trial restore, so it erases nothing in backups or other storage: if the original is no "
-    f"longer in use, run {REPLACE_COMMAND}"
-)
 _UNDECIDED: Final = "trial-undecided"
 _DECLARED: Final = "trial"
 
@@ -110,6 +106,19 @@ def is_declared_trial(backup_state: Path) -> bool:
     return os.path.lexists(backup_state / _DECLARED)
 
 
+def kind_of_restore(backup_state: Path) -> str:
+    """Return what messages call a directory that is not confirmed. Only its owner calls it a trial."""
+    return "a trial restore" if is_declared_trial(backup_state) else "an unconfirmed restore"
+
+
+def trial_notice(backup_state: Path) -> str:
+    """Return why the directory erases nothing elsewhere, and how to change that."""
+    return (
+        f"this data directory is {kind_of_restore(backup_state)}, so it erases nothing in backups or other storage: "
+        f"if the original is no longer in use, run {REPLACE_COMMAND}"
+    )
+
+
 def may_erase_elsewhere(backup_state: Path) -> bool:
     """Return whether the directory may erase what no original could put back: replicas and offloaded recordings."""
     return _is_readable(backup_state) and not is_unconfirmed(backup_state)
@@ -126,8 +135,10 @@ def _is_readable(backup_state: Path) -> bool:
 
 def refuse_in_trial(backup_state: Path) -> None:
     """Raise UsageError if the directory must erase nothing in backups."""
-    if not may_erase_backups(backup_state):
-        raise UsageError(TRIAL_NOTICE if is_trial(backup_state) else f"{backup_state} cannot be read: check its owner")
+    if is_trial(backup_state):
+        raise UsageError(trial_notice(backup_state))
+    if not _is_readable(backup_state):
+        raise UsageError(f"{backup_state} cannot be read: check its owner")
 
 
 def begin_trial(backup_state: Path, restore: UnansweredRestore | None = None) -> None:

@@ -23,7 +23,7 @@ from node.backup_destinations.repository import SnapshotSeries
 from node.backup_destinations.settings import KnownDestination, known_destinations, open_known
 from node.exits import CommandError, UnavailableError
 from node.home.data_directory import Home
-from node.home.trial_restore import UNTIL_REPLACED, is_trial, refuse_in_trial
+from node.home.trial_restore import UNTIL_REPLACED, is_trial, kind_of_restore, refuse_in_trial
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError
 from node.objectstore.versions import UNTIL_EXPIRED
@@ -35,7 +35,6 @@ from node.text.console import format_count
 from node.wallet.vault import Secrets
 
 _UNTIL_REACHED: Final = "the next backup there, or until a running node reaches it"
-_IN_TRIAL: Final = "this is a trial restore"
 _UNCONFIRMED: Final = "you have not confirmed that this data directory replaces its original"
 _UNTIL_ALLOWED: Final = "you run `lucid-node backup --no-append-only` there with permission to delete"
 
@@ -110,7 +109,8 @@ def erase_from_backups(home: Home, secrets: Secrets) -> list[DestinationErasure]
             return []
         if is_trial(home.backups):
             kept = ((each, _owed(home.backups, each, reader)) for each in registry.all_destinations(home.backups))
-            return [DestinationErasure(each, left, _IN_TRIAL, UNTIL_REPLACED) for each, left in kept if left]
+            cause = f"this is {kind_of_restore(home.backups)}"
+            return [DestinationErasure(each, left, cause, UNTIL_REPLACED) for each, left in kept if left]
         reached = [_attempt(home, secrets, reader, known) for known in destinations if not known.is_away]
         results = {result.destination.key: result for result in reached}
         # The keys may have shown that a connected disk is another one than it seemed, so the list is read again.
@@ -169,7 +169,7 @@ def _erase(
     with locks.writing():
         eraser = DestinationEraser(store, secrets, reader, known, locks)
         if review_replacement(secrets, known, eraser.catalog):
-            return replace(before, reason=_IN_TRIAL, until=UNTIL_REPLACED)
+            return replace(before, reason=f"this is {kind_of_restore(known.state)}", until=UNTIL_REPLACED)
         eraser.announce(append_only=append_only)
         if not append_only:
             if eraser.is_pending:

@@ -64,8 +64,8 @@ def assume_replacement(home: Home, secrets: Secrets, stores: Iterable[ObjectStor
         with explain_os_errors(f"{paths.state} cannot be written"):
             save_unanswered(paths.state, replace(restore, withheld=withheld))
     return (
-        f"this restored data directory now replaces its original, because you use it with {shared[0]}; the backups "
-        f"keep the original's sessions, even those that you delete here, until you run {REPLACE_COMMAND}"
+        f"this restored data directory is assumed to replace its original, because you use it with {shared[0]}; "
+        f"the backups keep the original's sessions, even those that you delete here, until you run {REPLACE_COMMAND}"
     )
 
 

@@ -13,10 +13,10 @@ from node.backup_destinations.registry import load_receipts, possible_copies
 from node.home.data_directory import Home
 from node.home.trial_restore import (
     REPLACE_COMMAND,
-    TRIAL_NOTICE,
     is_assumed_replacement,
     is_declared_trial,
     is_trial,
+    trial_notice,
 )
 from node.text.console import format_count, shell_word
 from pipeline.clock import wall_ms
@@ -41,7 +41,7 @@ def restore_findings(home: Home, deleted: Collection[SessionId], kept: Collectio
     state = home.backups
     receipts = load_receipts(state)
     if is_trial(state):
-        yield Finding("backup.trial" if is_declared_trial(state) else "backup.trial_undecided", TRIAL_NOTICE)
+        yield Finding("backup.trial" if is_declared_trial(state) else "backup.trial_undecided", trial_notice(state))
     elif is_assumed_replacement(state) and deleted:
         is_shared = home.network.exists() or bool(home.config().store_chunks_to)
         if is_shared or possible_copies(state, receipts, kept):

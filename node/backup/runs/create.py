@@ -46,7 +46,7 @@ from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.exits import CommandError, reason
 from node.home.layout import RecordPaths
-from node.home.trial_restore import TRIAL_NOTICE, UNTIL_REPLACED, is_assumed_replacement, is_trial, may_erase_backups
+from node.home.trial_restore import UNTIL_REPLACED, is_assumed_replacement, is_trial, may_erase_backups, trial_notice
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.objectstore.versions import UNTIL_EXPIRED
@@ -428,7 +428,7 @@ def _store(run: _Run, listed: _Listed, collected: _Collected, progress: Progress
         run.eraser.announce(append_only=run.options.append_only, fresh=name)
         mark_replacement(known, run.eraser.stored, run.catalog, name)
     elif is_trial(known.state):
-        warnings.append(TRIAL_NOTICE)
+        warnings.append(trial_notice(known.state))
     return _Stored(copy, name, sent, present, has_vault, warnings)
 
 

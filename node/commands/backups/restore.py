@@ -29,7 +29,7 @@ from node.commands.options import CommandParser, logged
 from node.control.client import answers
 from node.exits import DONE, NO
 from node.home.data_directory import Home
-from node.home.trial_restore import is_trial, is_unconfirmed
+from node.home.trial_restore import is_trial, is_unconfirmed, kind_of_restore
 from node.objectstore.backends import ObjectStore
 from node.sessions.local import LocalSessions
 from node.text.console import Console, format_count, format_time, shell_word
@@ -123,8 +123,8 @@ def _mention_trial(target: Home, console: Console) -> None:
     """Say how to end the trial, if a restore is one."""
     if is_trial(target.backups):
         console.say(
-            "This is a trial restore, which erases nothing from backups. If it replaces the original, run: "
-            f"lucid-node backup replace-original --home {shell_word(target.path)}"
+            f"This is {kind_of_restore(target.backups)}, which erases nothing from backups. "
+            f"If it replaces the original, run: lucid-node backup replace-original --home {shell_word(target.path)}"
         )
 
 

@@ -11,7 +11,7 @@ from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
 from node.home.data_directory import Home
-from node.home.trial_restore import is_trial, is_unconfirmed
+from node.home.trial_restore import is_trial, is_unconfirmed, kind_of_restore
 from node.sessions.calls import (
     DELETE,
     DELETE_SESSIONS,
@@ -150,7 +150,7 @@ def _format_plans(plans: list[PlannedDeletion], home: Home) -> Iterator[str]:
     if any(plan["deletion"] is None for plan in plans):
         where = "here, in backups and on storage nodes" if home.network.exists() else "here and in backups"
         if is_trial(home.backups):
-            where = "but only in this trial restore"
+            where = f"but only here, because this is {kind_of_restore(home.backups)}"
         elif is_unconfirmed(home.backups):
             where = "here and in backups, except that backups keep the sessions from before the restore"
         yield f"The recording, audit trail, label, notes and bookmarks will be deleted permanently, {where}."

@@ -12,6 +12,7 @@ from node.home.trial_restore import (
     is_restored,
     is_trial,
     is_unconfirmed,
+    kind_of_restore,
 )
 from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions import parts
@@ -72,7 +73,7 @@ def _until_confirmed(
     """Yield what remains in a restored data directory whose owner has not said that it replaces the original."""
     with open_for_reading(local.records) as reader:
         kept = kept_for_original(backup_state, reader, sessions)
-    until = f"until {UNTIL_REPLACED}{' (this is a trial restore)' if is_trial(backup_state) else ''}"
+    until = f"until {UNTIL_REPLACED} (this is {kind_of_restore(backup_state)})"
     kinds = ("backup", *_KEPT_UNTIL_CONFIRMED) if kept else _KEPT_UNTIL_CONFIRMED
     yield from (one._replace(until=until) if one.kind in kinds else one for one in remains)
     copies = possible_copies(backup_state, load_receipts(backup_state), kept)

@@ -101,7 +101,7 @@ def test_unanswered_restore_backs_up_without_displacing(machine: Machine, trial:
 def test_script_without_an_answer_carries_on(machine: Machine, trial: Machine, session: str, disk: Path, mode: str):
     original = move_away(machine)
     code, _, stderr = trial.backup(mode)
-    assert (code, "now replaces its original" in stderr, trial_findings(trial)) == (0, True, [])
+    assert (code, "is assumed to replace its original" in stderr, trial_findings(trial)) == (0, True, [])
     if mode == "--no-append-only":
         assert trial.backup("forget", "--before", "now").result["forgotten"] == 1
     assert trial.run("delete", session, "--yes").code == 0
@@ -204,7 +204,7 @@ def test_restore_that_is_cut_off_at_its_end_has_its_answer(machine: Machine, ses
 @pytest.mark.parametrize("content", [b"", b"garbled"], ids=["of release 0.5.0", "damaged"])
 def test_restore_without_a_record_notices_its_original(machine: Machine, trial: Machine, content: bytes) -> None:
     (trial.home.backups / "trial-undecided").write_bytes(content)
-    assert "now replaces its original" in trial.backup().stderr
+    assert "is assumed to replace its original" in trial.backup().stderr
     (trial.home.backups / "trial-undecided").write_bytes(content)
     machine.backup()
     assert "since the restore" in trial.backup().stderr
