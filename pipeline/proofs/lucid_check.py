@@ -1023,7 +1023,7 @@ def exhibit_files(members: list[tuple[str, Opener]]) -> dict[str, Opener]:
     has_signs = "facts.html" in files or {"trail.txt", "trail.jsonl"} <= files.keys()
     if "lucid-exhibit" not in files and not ("proof.tar" in files and has_signs):
         raise NotCheckedError("this is not an exhibit: unpack it if it is packed, and name the exhibit or proof in it")
-    exhibit_version(files)
+    exhibit_version(files)  # a newer version may break the rules below, and is then "not checked"
     require(len(files) == len(members), "a file is in the exhibit twice")
     require("proof.tar" in files, "the exhibit has no proof")
     return files

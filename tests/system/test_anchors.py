@@ -11,6 +11,10 @@ import pytest
 import trio
 from web3 import HTTPProvider, Web3
 
+from node.home.data_directory import Home
+from node.network_spec.membership import joined_network
+from node.sessions.onchain.former_rows import FORMER, evidence_key
+from node.sessions.read_home import open_for_reading
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.proofs.archive import entries
 from tests.reservations import free_port
@@ -40,6 +44,11 @@ def workers(daemon: int) -> list[int]:
     return pids
 
 
+def has_saved_anchors(home: Home, session: str) -> bool:
+    with open_for_reading(home.records) as reader:
+        return reader.get(FORMER, evidence_key(joined_network(home).network, bytes.fromhex(session))) is not None
+
+
 async def test_excerpt_has_the_anchors_of_its_session() -> None:
     with tempfile.TemporaryDirectory(prefix="an") as name:
         homes = Homes(Path(name))
@@ -51,6 +60,7 @@ async def test_excerpt_has_the_anchors_of_its_session() -> None:
             whole = await verified_as_final(home, made["session"])
             export = ("export", "last", "--include", "0:00-end", "--playable-passphrase-file", phrase)
             await typed(home, *export, "--anchored", "--out", excerpt)
+            await awaited("anchors for the backups", lambda: has_saved_anchors(Home(home), made["session"]))
         verify = ("verify", excerpt, "--excerpt", "--passphrase-file", phrase)
         checked = await typed(auditor, *verify, "--network", str(home / "network"), "--require", "final")
         assert (checked["anchored"], checked["opened"], checked["closed"]) == (
