@@ -48,6 +48,18 @@ class _Turn(NamedTuple):
     nonce: int
 
 
+class _Standing(NamedTuple):
+    """How much an account's last transaction deserves its place in a full pool. The lowest is evicted."""
+
+    is_known: bool
+    tip: int
+    negated_count: int
+    is_anchor: bool
+    hash: bytes
+    sender: Address
+    nonce: int
+
+
 class DuplicateTransactionError(LucidError):
     """The transaction is already in the mempool."""
 
@@ -62,6 +74,8 @@ class Mempool:
         """Each known sender's nonce and balance."""
         self._bytes = 0
         self._arrivals: dict[bytes, int] = {}
+        self._standings: dict[Address, _Standing] = {}
+        """Kept until an account changes, because a full pool evicts for every transaction that arrives."""
         self.recent = RecentBlocks()
         self.taken = 0
         """The total number of transactions ever added."""
@@ -111,7 +125,7 @@ class Mempool:
                 raise MalformedError(
                     f"insufficient funds for gas * price + value: balance {wei}, tx cost {transaction.cost}"
                 )
-        mine = self._waiting.setdefault(transaction.sender, {})
+        mine = self._waiting.get(transaction.sender, {})
         before = mine.get(transaction.nonce)
         if before is not None and not _is_better(transaction, before[0]):
             raise MalformedError(f"replacement transaction underpriced: raise both fees by at least {BUMP_PERCENT} %")
@@ -125,6 +139,7 @@ class Mempool:
         if before is not None:
             self._drop(transaction.sender, transaction.nonce)
         self._waiting.setdefault(transaction.sender, {})[transaction.nonce] = transaction, data
+        self._standings.pop(transaction.sender, None)
         self._hashes[transaction.hash] = data
         self._bytes += len(data)
         self._arrivals[transaction.hash] = self.taken
@@ -135,29 +150,28 @@ class Mempool:
     def _make_room(self) -> None:
         """While the pool is over its limits, evict the highest nonce of the account that pays least, or has most."""
         while len(self._hashes) > MOST or self._bytes > MOST_BYTES:
-            last = {sender: mine[max(mine)][0] for sender, mine in self._waiting.items()}
-            worst = min(
-                last.values(),
-                key=lambda transaction: (
-                    transaction.sender in self._accounts,
-                    transaction.tip,
-                    -len(self._waiting[transaction.sender]),
-                    is_anchor(transaction),
-                    transaction.hash,
-                ),
-            )
+            for sender in self._waiting.keys() - self._standings.keys():
+                self._standings[sender] = self._standing(sender)
+            worst = min(self._standings.values())
             self._drop(worst.sender, worst.nonce)
+
+    def _standing(self, sender: Address) -> _Standing:
+        mine = self._waiting[sender]
+        last, _ = mine[max(mine)]
+        return _Standing(sender in self._accounts, last.tip, -len(mine), is_anchor(last), last.hash, sender, last.nonce)
 
     def _drop(self, sender: Address, nonce: int) -> None:
         transaction, data = self._waiting[sender].pop(nonce)
         del self._hashes[transaction.hash], self._arrivals[transaction.hash]
         self._bytes -= len(data)
+        self._standings.pop(sender, None)
         if not self._waiting[sender]:
             del self._waiting[sender]
 
     def settle(self, accounts: Mapping[Address, tuple[int, int]], slot: int = 0) -> None:
         """Set each account's nonce and balance at a new head, and drop included or unaffordable transactions."""
         self._accounts = dict(accounts)
+        self._standings.clear()
         included = [
             transaction
             for sender, (following, _) in accounts.items()
@@ -181,6 +195,7 @@ class Mempool:
     def learn(self, sender: Address, nonce: int, wei: int) -> None:
         """Record a new sender's account at the current head."""
         self._accounts[sender] = nonce, wei
+        self._standings.pop(sender, None)
         self._drop_stale(sender)
 
     def split(self) -> tuple[list[bytes], list[bytes]]:

@@ -1,6 +1,7 @@
 """The recorded hours a day that mainnet's blocks carry, beside members who commit and claim every chunk."""
 
 import statistics
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +16,7 @@ SMALLEST: Final = {"hours": 200, "blocks": 10}
 
 async def measure(hours: int, blocks: int, outbox_type: type[Outbox]) -> list[str]:
     """Let the load build up for an hour, and return the row for the following blocks."""
+    print(f"  building {HOUR_SLOTS + blocks} blocks", file=sys.stderr, flush=True)
     crowd = Crowd(hours, outbox_type=outbox_type)
     await crowd.run(HOUR_SLOTS)
     crowd.counts.clear()

@@ -1,5 +1,8 @@
 """The mempool: ordering, per-account limits and removal of included transactions."""
 
+import random
+from contextlib import suppress
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -131,3 +134,20 @@ def test_eviction_drops_unknown_accounts_then_lowest_tips(monkeypatch: pytest.Mo
     monkeypatch.setattr(mempool, "MOST_BYTES", 250)
     pool.add(*one(5, 0, tip=8))
     assert pool.best(7) == [one(5, 0, tip=8)[1], one(4, 0, tip=7)[1]]
+
+
+def test_eviction_does_not_depend_on_remembered_standings(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mempool, "MOST", 8)
+    dice, usual, forgetful = random.Random(1), Mempool(), Mempool()
+    for _ in range(2_000):
+        sender, nonce, tip, choice = dice.randrange(12), dice.randrange(4), dice.randrange(9), dice.random()
+        forgetful._standings.clear()
+        for pool in (usual, forgetful):
+            if choice < 0.05:
+                pool.settle({account(number): (nonce, COINS) for number in range(sender)})
+            elif choice < 0.2:
+                pool.learn(account(sender), 0, COINS)
+            else:
+                with suppress(MalformedError, DuplicateTransactionError):
+                    pool.add(*one(sender, nonce, tip))
+        assert usual.split() == forgetful.split()
