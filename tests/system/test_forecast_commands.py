@@ -92,6 +92,11 @@ async def follow_steps(homes, club, daemons):
     return [values[f"ID{number + 1}"] for number in numbers]
 
 
+def is_settled(status, nodes):
+    """Return whether all nodes are registered, the voters have taken over, and blocks mint."""
+    return (status["chain"]["registered"], status["chain"]["voters"]) == (nodes, 3) and status["hour"] >= 6
+
+
 async def next_epoch(homes):
     epoch = (await homes.until(0, bool))[-1]["hour"]
     await homes.until(0, lambda status: status["hour"] > epoch)
@@ -153,7 +158,7 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         async with AsyncExitStack() as daemons:
             # Slots this short make the printed network a devnet, which may use loopback.
             members = await follow_steps(homes, describe(homes.folder, nodes, "slot_s = 2\nera_hours = 3\n"), daemons)
-            await homes.until(nodes - 1, lambda status: status["hour"] >= 6)  # all are registered, and blocks mint
+            await homes.until(nodes - 1, partial(is_settled, nodes=nodes))
             idle = await read_meters(homes, nodes)
             await trio.sleep(EPOCH_S)
             before = await read_meters(homes, nodes)
