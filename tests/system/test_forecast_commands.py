@@ -1,6 +1,7 @@
 """The commands that `what-if` prints create the club that it recommends, and real daemons cost what it says.
 
-The real club runs sixty times as fast as mainnet, so an epoch of a minute stands for the forecast's hour.
+The real club has shorter slots than mainnet, and its epoch stands for the forecast's hour. Every daemon executes every
+call, so the slots grow with the club: two cores that fall behind miss slots, and then count too few calls.
 """
 
 import random
@@ -37,7 +38,7 @@ from tests.system.homes import Homes, poll_until, typed, typed_here
 
 pytestmark = [pytest.mark.long, pytest.mark.wall_clock, pytest.mark.timeout(2400)]
 
-EPOCH_S, EPOCHS, SESSIONS, SESSION_MB = 60, 3, 3, 60
+EPOCH_SLOTS, EPOCHS, SESSIONS, SESSION_MB = 30, 3, 2, 60
 
 
 def describe(folder, nodes, timing=""):
@@ -102,7 +103,7 @@ async def next_epoch(homes):
     await homes.until(0, lambda status: status["hour"] > epoch)
 
 
-async def record_an_hour(home):
+async def record_an_hour(home, epoch_s):
     """Record as many chunks as a desktop gives, spread over an epoch."""
     chunks = chunks_of(SESSION_MB)
     size, dice = SESSION_MB * 10**6 // chunks, random.Random(home.name)
@@ -110,7 +111,7 @@ async def record_an_hour(home):
     async with trio.open_nursery() as nursery:
         recorder = await nursery.start(partial(trio.run_process, command(home, words), stdin=subprocess.PIPE))
         for _ in range(chunks):
-            await trio.sleep(EPOCH_S / chunks)
+            await trio.sleep(epoch_s / chunks)
             await recorder.stdin.send_all(dice.randbytes(size))
         await recorder.stdin.aclose()
 
@@ -153,20 +154,23 @@ def count_session_calls(home, blocks):
 @pytest.mark.parametrize("nodes", [6, 12])
 async def test_printed_commands_create_the_club_that_was_forecast(nodes):
     with tempfile.TemporaryDirectory(prefix="fc") as name:
-        homes = Homes(Path(name), patience_s=600)
+        homes = Homes(Path(name), patience_s=1200)
+        slot_s = 2 + nodes // 6
+        epoch_s = EPOCH_SLOTS * slot_s
         expected = forecast_for_an_hour(describe(homes.folder, nodes))
         async with AsyncExitStack() as daemons:
             # Slots this short make the printed network a devnet, which may use loopback.
-            members = await follow_steps(homes, describe(homes.folder, nodes, "slot_s = 2\nera_hours = 3\n"), daemons)
+            club = describe(homes.folder, nodes, f"slot_s = {slot_s}\nera_hours = 3\n")
+            members = await follow_steps(homes, club, daemons)
             await homes.until(nodes - 1, partial(is_settled, nodes=nodes))
             idle = await read_meters(homes, nodes)
-            await trio.sleep(EPOCH_S)
+            await trio.sleep(epoch_s)
             before = await read_meters(homes, nodes)
             async with trio.open_nursery() as recorders:
                 for number in range(SESSIONS):
-                    recorders.start_soon(record_an_hour, homes.path(number))
-                    await trio.sleep(EPOCH_S / 2)
-                await trio.sleep(EPOCH_S * (EPOCHS - SESSIONS / 2))
+                    recorders.start_soon(record_an_hour, homes.path(number), epoch_s)
+                    await trio.sleep(epoch_s)
+                await trio.sleep(epoch_s * (EPOCHS - SESSIONS))
             grown = await read_meters(homes, nodes) - before
             listed = (await poll_until(homes.path(0), bool, "members"))[-1]["members"]
             statuses = [(await homes.until(number, bool))[-1] for number in range(nodes)]
@@ -176,6 +180,7 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         grown["idle traffic"] = EPOCHS * (before - idle)["traffic"]
         measured = {figure: round(grown[figure] / EPOCHS) for figure in expected}
         print(f"{nodes} nodes, an hour: measured {measured}, forecast {expected}")
+        assert grown["height"] > 0.9 * EPOCHS * EPOCH_SLOTS, "the machine is too slow for these slots"
         roles = {row["node"]: (row["role"], bool(row.get("no_vote"))) for row in listed}
         assert [*map(roles.get, members)] == [("voter", False)] * 3 + [("member", True)] * (nodes - 3)
         assert [finding for status in statuses for finding in status_findings(status)] == []
