@@ -83,10 +83,10 @@ def test_unknown_slice_header_is_passed_on_and_never_copied():
 def test_search_for_motion_follows_the_kind_of_change():
     long, buffer = page(WIDTH, 2 * HEIGHT), FrameBuffer(WIDTH, HEIGHT)
     searches = []
-    for picture in (waves(0), waves(1), long[:HEIGHT], long[35 : 35 + HEIGHT], long[185 : 185 + HEIGHT]):
+    for picture in (waves(0), waves(1), *(long[top : top + HEIGHT] for top in (0, 35, 110, 260))):
         buffer.update(Picture(picture))
         searches.append(buffer.take_changes().search)
-    assert searches == [Search.WIDE, Search.NARROW, Search.WIDE, Search.WIDE, Search.FAR]
+    assert searches == [Search.WIDE, Search.NARROW, Search.WIDE, Search.NEAR, Search.WIDE, Search.FAR]
 
 
 def test_encoder_changes_its_search_between_frames():

@@ -11,7 +11,7 @@ import numpy as np
 from av.video.reformatter import Colorspace, VideoReformatter
 
 from pipeline.sources.encoding import cells, softening
-from pipeline.sources.encoding.encoders import FAR_PIXELS, WIDE_PIXELS, Search
+from pipeline.sources.encoding.encoders import FAR_PIXELS, NEAR_PIXELS, WIDE_PIXELS, Search
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.source import GrabError, Picture
 from pipeline.video.tile_layer import Pixels, planes_of
@@ -120,7 +120,9 @@ class FrameBuffer:
         """Return what has changed since the last call."""
         changed, self._changed = self._changed, np.zeros(self._changed.shape, np.bool_)
         search = Search.FAR if self._scrolled > WIDE_PIXELS else Search.WIDE
-        if not self._scrolled and self._smooth > _MOSTLY * np.count_nonzero(changed):
+        if 0 < self._scrolled <= NEAR_PIXELS:
+            search = Search.NEAR
+        elif not self._scrolled and self._smooth > _MOSTLY * np.count_nonzero(changed):
             search = Search.NARROW
         self._smooth = self._scrolled = 0
         self._new[:] = False
