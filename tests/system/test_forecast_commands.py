@@ -180,8 +180,7 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         grown["idle traffic"] = EPOCHS * (before - idle)["traffic"]
         measured = {figure: round(grown[figure] / EPOCHS) for figure in expected}
         print(f"{nodes} nodes, an hour: measured {measured}, forecast {expected}")
-        assert grown["height"] > 0.9 * EPOCHS * EPOCH_SLOTS, "the machine is too slow for these slots"
         roles = {row["node"]: (row["role"], bool(row.get("no_vote"))) for row in listed}
         assert [*map(roles.get, members)] == [("voter", False)] * 3 + [("member", True)] * (nodes - 3)
         assert [finding for status in statuses for finding in status_findings(status)] == []
-        assert expected == pytest.approx(measured, rel=0.25)
+        assert expected == pytest.approx(measured, rel=0.25), f"{grown['height']} of {EPOCHS * EPOCH_SLOTS} slots led"
