@@ -23,7 +23,7 @@ def print_not_covered(exhibit: "ExhibitVerdict", console: Console) -> None:
     names = ", ".join(map(repr, exhibit.not_covered))
     console.say(
         f"PARTLY COVERED: the exhibit's own files match its proof, but NOT COVERED: {names}.",
-        "  The signer and the times were not checked. For the full verdict, verify the exhibit without those files.",
+        "  The times were not checked. For the full verdict, verify the exhibit without those files.",
     )
     if exhibit.lost:
         print_loss(exhibit, console)

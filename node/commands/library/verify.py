@@ -141,6 +141,7 @@ def _print_file_verdict(request: VerifyRequest, result: VerifyResult, packaging:
         print_not_compared(packaging.file, result.exhibit, console)
     elif result.exhibit is not None and result.exhibit.not_covered:
         print_not_covered(result.exhibit, console)
+        _print_signer(request, result, console)
     elif result.exhibit is not None and result.exhibit.lost:
         _print_loss(request, result, result.exhibit, console)
     elif packaging.problem == EMPTY_PAGE:
@@ -163,16 +164,21 @@ def _print_loss(request: VerifyRequest, result: VerifyResult, exhibit: "ExhibitV
     checks = result.checks
     print_loss(exhibit, console)
     print_match(exhibit, console)
-    if request.signer is None:
-        console.say("The signer is not confirmed: add --signer with the fingerprint that you expect.")
-    elif request.trusts(checks.to_json()["signer"]):
-        console.say("It is signed by the key that you trust.")
-    else:
-        console.say("WRONG SIGNER: it is signed by another key than the one that you trust.")
+    _print_signer(request, result, console)
     _print_session(checks, console)
     _print_anchors(checks.anchored, console)
     _print_timestamps(checks.timestamps, console)
     _print_times(checks.times, console)
+
+
+def _print_signer(request: VerifyRequest, result: VerifyResult, console: Console) -> None:
+    """Say who signed an exhibit whose headline is about something else."""
+    if request.signer is None:
+        console.say("The signer is not confirmed: add --signer with the fingerprint that you expect.")
+    elif request.trusts(result.checks.to_json()["signer"]):
+        console.say("It is signed by the key that you trust.")
+    else:
+        console.say("WRONG SIGNER: it is signed by another key than the one that you trust.")
 
 
 def _print_page(result: VerifyResult, console: Console) -> None:

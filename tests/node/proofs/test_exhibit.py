@@ -450,3 +450,12 @@ def test_eight_hours_need_no_more_memory_than_ten_minutes(home):
         peaks.append((peak_megabytes("--home", home, *export), peak_megabytes("--home", "auditor", *verify)))
     print(f"peak MB of export and verify: {peaks}; the ZIP file has {Path('480.zip').stat().st_size} bytes")
     assert all(long < short + 8 for short, long in zip(*peaks, strict=True))
+
+
+def test_cover_letter_does_not_hide_a_wrong_signer(capsys):
+    changed = str(zipped(files_of(SESSION) | {"letter.pdf": b"%PDF"}))
+    words = ["--home", "none", "verify", changed, "--passphrase-file", str(SESSION.with_name("passphrase"))]
+    signer = verified(changed).checks.to_json()["signer"]
+    for expected, sentence in ((signer, "signed by the key that you trust"), ("ab" * 32, "WRONG SIGNER")):
+        assert main([*words, "--signer", expected]) == 1
+        assert sentence in capsys.readouterr().out
