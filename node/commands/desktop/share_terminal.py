@@ -73,6 +73,7 @@ class ShareTerminal(RecordTerminal, ShareObserver):
         self._outage_causes = set[str]()
         self._actor = actor
         self._names = PeerNames(home.names)
+        self._given_names = dict[object, str]()
         self._shared: SessionId | None = None
 
     def print_invitation(self, invitation: IssuedInvitation, lasts_s: float) -> None:
@@ -104,7 +105,9 @@ class ShareTerminal(RecordTerminal, ShareObserver):
 
     def on_event(self, kind: str, fields: Mapping[str, object]) -> None:
         """Print what a guest did. A request names the terminal's commands, so the web UI does not get it."""
-        if sentence := describe_event(kind, fields, self._names):
+        if kind == "name":
+            self._given_names[fields["node"]] = str(fields["name"])
+        if sentence := describe_event(kind, fields, self._names, self._given_names.get(fields.get("node"), "")):
             (self._console.say if kind == "ask" else self._console.report)(sentence)
         if kind == "reused" and self._console.as_json:
             self._console.result({"session": self._shared, "reused": fields["node"]})
@@ -331,7 +334,7 @@ def _describe_transfer(node: str, kind: str, fields: Mapping[str, object], count
             return f"{node} has {kind}ed {name}, {size(count)}."
 
 
-def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) -> str:
+def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames, given_name: str = "") -> str:
     """Describe a line of the audit trail for the owner; empty for those that need no message."""
     node = names.title(str(fields.get("node", "")))
     match kind, fields:
@@ -339,8 +342,10 @@ def describe_event(kind: str, fields: Mapping[str, object], names: PeerNames) ->
             return f"{node} has connected{' as an observer' if watches else ''}."
         case "name", {"name": name}:
             return f"{node} gives the name “{name}”, which is not verified."
+        case "chat", {"node": "owner", "text": str(text)}:
+            return f"You write: {text}"
         case "chat", {"text": str(text)}:
-            return f"{'You write' if node == 'owner' else f'{node} writes'}: {text}"
+            return f"{node} “{given_name}” (unverified) writes: {text}" if given_name else f"{node} writes: {text}"
         case "left", _:
             return f"{node} has disconnected."
         case "ask", {"right": right}:

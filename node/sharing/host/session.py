@@ -271,8 +271,9 @@ class SharingHost:
         self._commands.begin_recording()
 
     async def _open_chat(self) -> None:
-        """Show the live page in the owner's browser."""
-        async with child(python_command("node", "--home", self._context.home.path, "open", "/remote")) as launcher:
+        """Show the chat of the live page in the owner's browser."""
+        page = f"/remote#chat-{self._opening.session.hex()[:12]}"
+        async with child(python_command("node", "--home", self._context.home.path, "open", page)) as launcher:
             await launcher.wait()
 
     def _closes_at(self) -> float:

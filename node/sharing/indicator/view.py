@@ -14,8 +14,8 @@ REQUEST: Final[Choices] = (("allow", "Allow"), ("once", "Once"), ("deny", "Deny"
 CONFIRMATION: Final[Choices] = (("allow", "Confirm"), ("deny", "Cancel"))
 ADMISSION: Final[Choices] = (
     ("watch", "Admit to watch"),
-    ("control", "Admit to control"),
-    ("full", "Admit to control with clipboard and files"),
+    ("control", "Admit with control"),
+    ("full", "Admit with control, clipboard and files"),
     ("refuse", "Refuse"),
 )
 DELIBERATE: Final = frozenset({"allow", "once", "watch", "control", "full", "refuse"})
