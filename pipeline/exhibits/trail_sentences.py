@@ -46,6 +46,10 @@ _PAUSES: Final = {
     "paused by its owner": "The owner paused the recording",
     "waiting for the first guest": "Nothing is captured until the first guest is admitted",
 }
+_AS_OWNER: Final = {
+    False: "The owner wrote: {text}",
+    True: "Sent in the owner's name just after a guest's input: {text}",
+}
 _QUESTIONS: Final = {
     "consent": "{who} did not answer the recording notice in time",
     "admission": "The owner did not decide in time whether to admit {who}",
@@ -76,7 +80,7 @@ _TEMPLATES: Final[Mapping[str, str | Callable[[Event], str]]] = {
     "start": "Recording started",
     "end": lambda event: "Monitoring of the display ended{because}" if event.get("reason") else "Recording ended",
     "pause": lambda event: _PAUSES.get(event.get("reason", ""), "Recording was paused{because}"),
-    "resume": "Recording resumed",
+    "resume": lambda event: "Capturing began" if event.get("first") else "Recording resumed",
     "gap": lambda event: (
         "The recorder's note on a gap{because}: {detail}"
         if "stream" in event
@@ -100,7 +104,9 @@ _TEMPLATES: Final[Mapping[str, str | Callable[[Event], str]]] = {
     "input_lost": "Input from {who} was discarded{because}",
     "left": "{who} left",
     "name": "{numbered} gave the name {name} (not verified)",
-    "chat": lambda event: "The owner wrote: {text}" if event["node"] == "owner" else "{who} wrote: {text}",
+    "chat": lambda event: (
+        "{who} wrote: {text}" if event["node"] != "owner" else _AS_OWNER[bool(event.get("after_guest_input"))]
+    ),
     "agreement": lambda event: "{who} was given standing access until " + _time(event["until"]),
     "again": "{who} returned with standing access",
     "ask": "{who} asked to {action}",

@@ -10,7 +10,7 @@ from pipeline.proofs import wording
 from pipeline.proofs.manifest import Chunk, GapNote, Opening, first_frame_time
 from pipeline.stream import Stream
 
-_WAIT_REASONS: Final = frozenset({wording.AWAITING_GUEST, f"{wording.AWAITING_GUEST}; {wording.STARTING}"})
+WAIT_REASONS: Final = frozenset({wording.AWAITING_GUEST, f"{wording.AWAITING_GUEST}; {wording.STARTING}"})
 
 
 class JoinedGap(NamedTuple):
@@ -29,7 +29,7 @@ def recorded_ms(opening: Opening, chunks: Sequence[Chunk], ended: int) -> int:
 
 def is_wait(gap: GapNote) -> bool:
     """Return whether a gap is only the wait for the first guest, which interrupts nothing."""
-    return gap.reason in _WAIT_REASONS
+    return gap.reason in WAIT_REASONS
 
 
 def waited_ms(gaps: Iterable[GapNote]) -> int:

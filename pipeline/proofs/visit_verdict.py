@@ -13,6 +13,9 @@ from pipeline.proofs.link_guests import unproven_by_link
 TIME_MAX: Final = 253_402_300_799_000
 """The last second of the year 9999, in ms. Later times are reported as this one."""
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
+_CHAT_AUTHORS: Final = (
+    "who wrote the chat lines: only the owner signed them, and a guest with control can write as the owner"
+)
 _NOT_PROVEN: Final = (
     "that nothing else was sent: a guest can leave out blocks, whole connections and the end of the visit",
     "who used a guest's key, and whether that person read the notice or looked at the screen",
@@ -96,7 +99,7 @@ class VisitVerdict:
         if self.statement is None:
             return ()
         by_link = (unproven_by_link(self.statement.guest),) if self.statement.by_link else ()
-        chat = ("who wrote a guest's chat lines: only the owner signed them",) if self.chat_lines else ()
+        chat = (_CHAT_AUTHORS,) if self.chat_lines else ()
         return (*by_link, *chat, *_NOT_PROVEN)
 
     @property

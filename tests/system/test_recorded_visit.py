@@ -98,6 +98,8 @@ async def test_only_the_visit_is_recorded_and_the_chat_is_answered(folder, priva
     kinds = [event["k"] for event in trail]
     assert (trail[1]["k"], trail[1]["reason"]) == ("pause", AWAITING_GUEST)
     assert kinds.index("admit") < kinds.index("resume")
+    assert trail[kinds.index("resume")]["first"]
+    assert not any("after_guest_input" in event for event in trail)
     assert {"key", "button", "focus", "clipboard"}.isdisjoint(kinds[: kinds.index("admit")])
     assert "key" not in kinds
 

@@ -528,13 +528,13 @@ class Recorder:
             async for data in waiting:
                 await emit(data)
 
-        resumed = self.awaits_guest
+        resumed = is_first = self.awaits_guest
 
         async def watch(out: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
             async def say(kind: str, **fields: object) -> None:
                 await out.send(Fragment(line(kind, self.now(), **fields), self.now(), self.now()))
 
-            nonlocal resumed
+            nonlocal resumed, is_first
             watching = partial(audit, out, display=display, now=self.now, stop=ending, titles=titles, patient=resumed)
             watching = partial(watching, log=self._guest_input, sources=self.guest_sources)
             async with trio.open_nursery() as nursery:
@@ -546,7 +546,8 @@ class Recorder:
                         partial(watching, hidden=view.hidden, only=view.identity if view.window else "")
                     )
                 if resumed:
-                    await say("resume")
+                    await say("resume", **({"first": True} if is_first else {}))
+                    is_first = False
             if not self.stop.is_set():
                 resumed = True
                 await say("pause", reason=self.paused)

@@ -70,6 +70,11 @@ class Broadcast:
         guest.expect(self._epoch)
         self._pacing.keyframe()
 
+    @property
+    def idle_s(self) -> float:
+        """The time since a guest's last input, which is infinite before the first."""
+        return trio.current_time() - self._input_at
+
     def note_input(self) -> None:
         """Note that a guest is waiting for the effect of a key or the mouse."""
         now = trio.current_time()

@@ -41,6 +41,8 @@ T = TypeVar("T")
 PACE_S: Final = 0.25
 QUIET_S: Final = 0.6
 """Guests are checked with the first frame after PACE_S, which needs no wake-up of its own, or else after QUIET_S."""
+SUBMITTING_S: Final = 5.0
+"""The owner's chat can be on the shared screen. A guest's key or click may take this long to send a message there."""
 STATUS_S: Final = 5.0
 """Interval at which guests are sent their connection's latency."""
 POLICY_S: Final = 1.0
@@ -181,7 +183,8 @@ class SharedDesktop:
     def say(self, text: str, *, is_notice: bool = False) -> None:
         """Send the guests a chat message from the owner, or a notice of the machine. Raises UsageError."""
         text = chat_text(text)
-        self.audit("chat", node="owner", text=text)
+        doubt = {"after_guest_input": True} if not is_notice and self.broadcast.idle_s < SUBMITTING_S else {}
+        self.audit("chat", node="owner", text=text, **doubt)
         self.chat.post(None, text, is_notice=is_notice)
         self._wake()
 

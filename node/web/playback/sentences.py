@@ -51,7 +51,7 @@ class Sentences:
             "start": lambda _event: self._("Recording started"),
             "end": self._end,
             "pause": self._paused,
-            "resume": lambda _event: self._("Recording resumed"),
+            "resume": lambda event: self._("Capturing began") if event.get("first") else self._("Recording resumed"),
             "gap": self._gap,
             "clock": self._clock,
             "rate": self._rate,
@@ -250,6 +250,10 @@ class Sentences:
         return self._("{guest} gave the name “{name}” (not verified)", guest=guest, name=name)
 
     def _chat(self, event: Event) -> str:
+        if event["node"] == "owner" and event.get("after_guest_input"):
+            return self._(
+                "Sent in the owner's name just after a guest's input: “{text}”", text=printable(event["text"])
+            )
         if event["node"] == "owner":
             return self._("The owner wrote: “{text}”", text=printable(event["text"]))
         return self._("{guest} wrote: “{text}”", guest=self._who(event), text=printable(event["text"]))

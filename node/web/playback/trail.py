@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, NamedTuple
 from node.web.pages.i18n import Localizer
 from node.web.playback.sentences import INPUT, UNREADABLE, Event, Sentences, printable
 from node.web.playback.timeline import GuestPresence, Mark, VideoPeriod
+from pipeline.proofs.extent import WAIT_REASONS
 from pipeline.sealing.cut_points import unpadded_trail
 from pipeline.sealing.restore import DamagedChunkError
 
@@ -170,6 +171,8 @@ class AuditTrail:
             at = self._times[-1] if self._times else self._period.origin
             event = {"k": UNREADABLE, "t": at, "line": line.decode(errors="replace")}
             line = json.dumps(event).encode()
+        if event["k"] == "gap" and str(event.get("reason")) in WAIT_REASONS:
+            return  # the wait for the first guest is no gap, and its `pause` has a row
         if event["k"] not in _UNATTENDED:
             self.eventful.add(int(self._period.second(event["t"])))
         if counts := _presses(event):

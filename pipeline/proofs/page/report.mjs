@@ -49,7 +49,8 @@ function whoRecorded(signer, expected, title) {
   return section(title, paragraph(label(String(actual) === String(entered) ? "byExpected" : "byOther")), createElement("p", "", {}, createElement("code", "", { className: "key" }, ...groups)))
 }
 
-function source({ name, layers, members = [] }) {
+function source({ name, layers, members = [], exhibit }) {
+  if (exhibit) [layers, members] = [[], []] // the verdict says which of its files were compared
   const inside = members.length ? [paragraph(plainText(label("member", members.map((one) => JSON.stringify(one)).join(" → "))), "dim")] : []
   const packed = layers.some((layer) => layer !== "page") ? [paragraph(label("unpacked"), "dim")] : []
   return [paragraph(label("checked", name, formatTime(Date.now())), "dim"), ...inside, ...packed]

@@ -74,7 +74,7 @@ const BY_KIND = {
     if (event.reason === AWAITING_GUEST) return say("Nothing is captured until the first guest is admitted", "Bis der erste Gast eingelassen wird, wird nichts aufgezeichnet")
     return because(say("Recording was paused", "Die Aufzeichnung wurde angehalten"), event)
   },
-  resume: () => say("Recording resumed", "Die Aufzeichnung wurde fortgesetzt"),
+  resume: ({ first }) => (first ? say("Capturing began", "Die Erfassung begann") : say("Recording resumed", "Die Aufzeichnung wurde fortgesetzt")),
   gap: (event) => because(UNOBSERVED.get(event.source) ?? say("Some events are not recorded", "Manche Ereignisse werden nicht aufgezeichnet"), event),
   clock: ({ was, shows }) => say(`The clock was changed from ${formatTime(was)} to ${formatTime(shows)}`, `Die Uhr wurde von ${formatTime(was)} auf ${formatTime(shows)} gestellt`),
   rate: (event) =>
@@ -100,7 +100,10 @@ const BY_KIND = {
   input_lost: (event, who) => because(say(`Input from ${who} was discarded`, `Eingaben von ${who} wurden verworfen`), event),
   left: (_, who) => say(`${who} left`, `${who} hat die Sitzung verlassen`),
   name: ({ node, name }) => say(`${unnamed(node)} gave the name “${name}” (not verified)`, `${unnamed(node)} hat den Namen „${name}“ angegeben (nicht geprüft)`),
-  chat: ({ node, text }, who) => say(`${node === "owner" ? "The owner" : who} wrote: “${text}”`, `${node === "owner" ? "Der Eigentümer" : who} schrieb: „${text}“`),
+  chat: ({ node, text, after_guest_input }, who) =>
+    node === "owner" && after_guest_input
+      ? say(`Sent in the owner's name just after a guest's input: “${text}”`, `Im Namen des Eigentümers gesendet, direkt nach einer Eingabe eines Gastes: „${text}“`)
+      : say(`${node === "owner" ? "The owner" : who} wrote: “${text}”`, `${node === "owner" ? "Der Eigentümer" : who} schrieb: „${text}“`),
   agreement: ({ until }, who) => say(`${who} was given standing access until ${formatTime(until)}`, `${who} hat dauerhaften Zugang bis ${formatTime(until)} erhalten`),
   again: (_, who) => say(`${who} returned with standing access`, `${who} ist mit dauerhaftem Zugang zurückgekehrt`),
   ask: (event, who) => say(`${who} asked to ${action(event)}`, `${who} wollte ${action(event)}`),

@@ -606,8 +606,8 @@ const STATEMENTS = {
   "when it was sent: the times come from the owner's clock alone": {
     de: "wann gesendet wurde: Die Zeitangaben stammen allein von der Uhr des Eigentümers",
   },
-  "who wrote a guest's chat lines: only the owner signed them": {
-    de: "wer die Chatzeilen eines Gastes geschrieben hat: Nur der Eigentümer hat sie signiert",
+  "who wrote the chat lines: only the owner signed them, and a guest with control can write as the owner": {
+    de: "wer die Chatzeilen geschrieben hat: Nur der Eigentümer hat sie signiert, und ein Gast mit Steuerung kann in seinem Namen schreiben",
   },
   "gap before the first frame (missing blocks: #)": {
     de: "Lücke vor dem ersten Bild (fehlende Blöcke: #)",

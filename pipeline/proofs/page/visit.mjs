@@ -280,7 +280,7 @@ function provenBy({ statement, frames, chatLines, first, last, shown, received }
 
 function notProvenBy({ statement, chatLines }) {
   const byLink = statement.by_link ? [unprovenByLink(hex(statement.guest))] : []
-  const chat = chatLines ? ["who wrote a guest's chat lines: only the owner signed them"] : []
+  const chat = chatLines ? ["who wrote the chat lines: only the owner signed them, and a guest with control can write as the owner"] : []
   return [...byLink, ...chat, ...NOT_PROVEN]
 }
 

@@ -18,6 +18,7 @@ from consensus.records import unpack
 from node.exits import CheckFailedError, UsageError
 from node.sharing.connections.guests import GuestRefusedError
 from node.sharing.guest.visit_file import VisitFile
+from node.sharing.host.desktop import SUBMITTING_S
 from node.sharing.links.gateway_connections import (
     GUEST_CONNECTIONS_MAX,
     STRANGER_BYTES_MAX,
@@ -303,6 +304,17 @@ async def test_guest_of_an_earlier_release_gets_no_new_kind_of_message():
             kinds.add(message.kind)
         await guest.stream.aclose()
         assert not kinds & {Kind.DELIVERY, Kind.CHAT}
+
+
+async def test_owners_message_just_after_a_guests_input_is_marked(autojump_clock):
+    async with linked_desktop() as stage:
+        stage.desk.say("before")
+        stage.desk.broadcast.note_input()
+        stage.desk.say("I owe Ann 500")
+        stage.desk.say("a notice", is_notice=True)
+        await trio.sleep(SUBMITTING_S + 1)
+        stage.desk.say("later")
+        assert [fields["text"] for _, fields in stage.trail if fields.get("after_guest_input")] == ["I owe Ann 500"]
 
 
 async def test_chat_is_recorded_and_replayed_to_later_guests():

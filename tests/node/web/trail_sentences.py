@@ -21,6 +21,12 @@ SENTENCES = [
     ("pause", {"reason": "paused by its owner"}, "The owner paused the recording"),
     ("pause", {"reason": "waiting for the first guest"}, "Nothing is captured until the first guest is admitted"),
     ("resume", {}, "Recording resumed"),
+    ("resume", {"first": True}, "Capturing began"),
+    (
+        "chat",
+        {"node": "owner", "text": "a", "after_guest_input": True},
+        "Sent in the owner's name just after a guest's input: “a”",
+    ),
     ("gap", {"stream": "sound", "until": 185_000, "reason": "off"}, "No sound for 3 minutes: off"),
     ("gap", {"source": "files", "reason": "no fanotify"}, "Opened files are not fully recorded: no fanotify"),
     ("clock", {"was": 0, "shows": 10**12}, "The clock was changed from "),
