@@ -19,6 +19,7 @@ from node.sessions.local_fallback import NodeCaller
 from node.sessions.open_home import open_store
 from node.store.chunks.files import ChunkFiles
 from node.wallet.vault import Secrets
+from pipeline.proofs import wording
 from pipeline.proofs.link_guests import link_guest_incident
 from pipeline.proofs.manifest import Head, Participant, Role, consent
 from pipeline.sealing.chunk import Bounds
@@ -130,7 +131,8 @@ def _trail(visit: Visit, name: str, started: int, ended: int) -> bytes:
 def sealed_visit(secrets: Secrets, visit: Visit, name: str, started: int) -> Made:
     """Seal a visit as a session of these keys."""
     base = terms(name, bounds=Bounds(1 << 20, 1 << 21, 300_000))
-    opening = replace(base.opening, identity=NodeId(secrets.identity.public), started=Millis(started), codec="h264")
+    opening = replace(base.opening, identity=NodeId(secrets.identity.public), started=Millis(started))
+    opening = replace(opening, codec=str(wording.H264), recorder=str(wording.RECORDER))
     of = replace(base, opening=opening, identity=secrets.identity, secret=secrets.session_secret(0, opening.session))
     ended = Millis(started + 60_000 * visit.minutes)
     made = seal(of, {Stream.VIDEO: [film(visit)], Stream.AUDIT: [_trail(visit, name, started, ended)]})

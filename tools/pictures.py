@@ -115,7 +115,7 @@ async def share(tab: Browser, guest: Home, display: str) -> None:
             await viewer.show(address[0])
             await take(tab, "admit", "Admit “Ann”?")
             await tab.press(label="Admit with control")
-            box = (await indicator(display, lambda shown: "revoke" in shown.buttons)).box
+            box = (await indicator(display, lambda shown: shown.buttons.keys() == {"revoke", "stop", "move"})).box
             await trio.sleep(3)  # for the first frames
             await take(viewer, "viewer", "Disconnect", 680)
             around = (max(0, box.x - 40), 0, min(SIZE[0], box.x + box.width + 40), box.y + box.height + 30)
