@@ -68,7 +68,7 @@ def run_timestamps(args: argparse.Namespace, home: Home, console: Console) -> in
     if args.choice == "off" and args.session is not None:
         raise UsageError("--off requests nothing: leave out either --off or the session")
     if args.session in {"on", "off"}:
-        raise UsageError(f"to turn timestamps {args.session}, run `lucid-node timestamps --{args.session}`")
+        raise UsageError("on and off are options: run `lucid-node timestamps --on` or `lucid-node timestamps --off`")
     session = None if args.session is None else stampable_session(home, args.session)
     if args.choice is not None:
         home.write_settings({"timestamps": args.choice})
