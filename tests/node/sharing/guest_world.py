@@ -155,7 +155,8 @@ class World:
                 guest.came_s = trio.current_time() if guest.came_s is None else guest.came_s
                 self.expected[guest.node.hex(), "connections"] += 1
             case Kind.CHAT, {"from": author, "text": text}:
-                assert ("chat", {"node": author, "text": text}) in self.trail, "a chat line is not in the trail"
+                lines = [(fields["node"], fields["text"]) for event, fields in self.trail if event == "chat"]
+                assert (author, text) in lines, "a chat line is not in the trail"
             case Kind.COPIED, _:
                 self.copied_to.append(guest)
                 self.expected[guest.node.hex(), "copied texts"] += 1
