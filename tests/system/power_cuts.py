@@ -27,7 +27,7 @@ from pipeline.programs import python_command
 from pipeline.sources.testcard import read_clock
 from tests.system.cards import card
 from tests.system.crash import HEIGHT, SMALL, WIDTH
-from tests.system.waiting import awaited
+from tests.system.waiting import awaited, wait_blocking
 
 MOUNT_OPTIONS = {"ext4": "noinit_itable", "xfs": "nouuid", "btrfs": "defaults"}
 CUTS_PER_RECORDING = 10
@@ -62,8 +62,12 @@ class LoopDisk:
         device = run("findmnt", "-no", "SOURCE", self.path).split()[-1]
         self._statistics = Path("/sys/block", Path(device).name, "stat")
         yield self.path
-        run("umount", self.path)
+        # The workers of a killed daemon end after it, and have its log open until then.
+        wait_blocking(f"unmounting of {self.path}", self._unmount)
         self.image.unlink()
+
+    def _unmount(self):
+        return subprocess.run(["umount", self.path], check=False).returncode == 0
 
     def compress(self):
         """Save memory until the disk is mounted."""
