@@ -53,6 +53,7 @@ COMMANDS: Final = {
         ("search", "find labels, guests, files and on-screen text in all sessions", "library.search"),
         ("extract", "decrypt a recording to a video or audit trail file", "library.extract"),
         ("export", "write a proof bundle that a third party can verify", "library.export"),
+        ("import", "add another node's playable bundle to the library", "library.importing"),
         ("label", "set or remove the label of a session", "library.label"),
         ("note", "add a note to a session, or remove one", "library.label"),
         ("hold", "place or release a legal hold on a session", "library.label"),
@@ -62,6 +63,7 @@ COMMANDS: Final = {
     "keys, backups and storage": (
         ("keys", "show, export, import, check or rotate keys", "storage.keys"),
         ("pair", "share your keys with another device of yours", "storage.pair"),
+        ("archive", "deliver recordings to an archive, or collect those of workstations", "storage.archive"),
         ("backup", "create and manage encrypted backups", "backups.backup"),
         ("restore", "fetch your sessions from the network's storage nodes", "storage.restore"),
         ("store", "manage where the records and replicas are stored", "storage.store"),

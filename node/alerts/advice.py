@@ -38,6 +38,7 @@ PAGE_LINKS: Final[Mapping[str, str]] = {
     "/settings": "Open Settings",
     "/settings/advanced": "Open the advanced settings",
     "/settings/alerts": "Open Alerts",
+    "/settings/archive": "Open Archive",
     "/settings/connection": "Test the connection",
     "/settings/network": "Open the network's settings",
     "/updates": "Open Updates",
@@ -249,6 +250,30 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "Some sessions should have been deleted automatically by now.",
             "Restart Lucid, and keep it running for a day.",
             "/settings",
+        ),
+        "hold.late": Advice(
+            "A session was deleted on another of your devices before your legal hold reached it.",
+            "Follow the details, which say where a copy may be.",
+            "/sessions",
+            at_risk=True,
+        ),
+        "devices.split": Advice(
+            "Your paired devices no longer share labels, notes and legal holds, or a removed one still has your key.",
+            _RUN_COMMAND,
+        ),
+        "delivery.stalled": Advice(
+            "Recordings are not reaching the archive.", _REMOVE_CAUSE, "/settings/archive", at_risk=True
+        ),
+        "delivery.retention": Advice(
+            "Some sessions should have been deleted by now, but the archive does not have them yet.",
+            "Get the deliveries going again, or remove the archive.",
+            "/settings/archive",
+        ),
+        "source.stalled": Advice(
+            "A workstation's recordings are not reaching this archive.",
+            "Check that workstation and the shared folder or bucket. If it is no longer used, remove it.",
+            "/settings/archive",
+            at_risk=True,
         ),
         "sessions.damaged": Advice(
             "Some recordings are damaged or incomplete.",

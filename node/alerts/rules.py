@@ -164,6 +164,17 @@ RULES: Final = (
     AlertRule(
         "RetentionOverdue", Severity.WARNING, "the retention policy is not applied", ("retention.overdue",), 2 * HOUR_MS
     ),
+    AlertRule("HoldTooLate", Severity.CRITICAL, "a legal hold came after its session was deleted", ("hold.late",)),
+    AlertRule(
+        "DevicesSplit", Severity.WARNING, "paired devices no longer share their changes", ("devices.split",), HOUR_MS
+    ),
+    AlertRule(
+        "DeliveryStalled",
+        Severity.WARNING,
+        "recordings do not reach the archive",
+        ("delivery.stalled", "delivery.retention", "source.stalled"),
+        HOUR_MS,
+    ),
     AlertRule("PayoutsDue", Severity.INFO, "a closed payout period has unpaid amounts", ("payouts.due",)),
     AlertRule(
         "PayoutsWait",

@@ -18,6 +18,7 @@ from node.home.disks import mounted_disks
 from node.home.hanging import is_hanging
 from node.home.replica_location import replica_directories
 from node.home.settings import Config
+from node.sessions.archive.links import ArchiveLinks
 
 _MNT: Final = Path("/mnt")
 _IN_A_HOME: Final = re.compile("/home/[^/]+/.")
@@ -31,7 +32,9 @@ def backup_locations(home: Home) -> list[str]:
 
 def written_folders(home: Home, config: Config) -> set[Path]:
     """Return the directories that the daemon writes to. It starts without them, so that it can report their disks."""
-    return awaited_folders(home, config) | _directories(home, backup_locations(home))
+    return awaited_folders(home, config) | _directories(
+        home, [*backup_locations(home), *(link.location for link in ArchiveLinks(home.archive).all())]
+    )
 
 
 def awaited_folders(home: Home, config: Config) -> set[Path]:
@@ -54,6 +57,7 @@ def read_files(home: Home, config: Config) -> set[Path]:
         config.store_chunks_keys_file,
         config.store_password_file,
         config.timestamp_roots,
+        *(link.keys_file for link in ArchiveLinks(home.archive).all()),
         *re.findall(r",key-file=([^\s,]+)", config.tron_nodes),
         *(registry.read_access(home.backups, each).get("backup_keys_file", "") for each in backup_locations(home)),
     )

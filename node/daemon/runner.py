@@ -51,6 +51,7 @@ from node.runtime.calendar_waits import wait_for_moment
 from node.runtime.log import EventLog
 from node.runtime.startup import permanent_imports
 from node.search.upkeep import INDEX
+from node.sessions.archive.links import ArchiveLinks
 from node.sessions.deletions.deletion import wait_for_deletion
 from node.sessions.deletions.queries import needs_cleanup
 from node.sessions.keys.key_api import KeyApi
@@ -203,7 +204,8 @@ class _RestartLoop:
     async def _open_transport(self, stack: AsyncExitStack, opened: OpenHome) -> Callable[[], Awaitable[None]]:
         """Open the network's transport, or the tor of a standalone node. Return the loop that runs daemons on it."""
         if self._terms is None:
-            tor = await stack.enter_async_context(open_standalone_tor(self._home, self._config, self._log))
+            drops = [link.location for link in ArchiveLinks(self._home.archive).all()]
+            tor = await stack.enter_async_context(open_standalone_tor(self._home, self._config, self._log, drops))
             return partial(self._run_standalone, opened, tor)
         carried = await stack.enter_async_context(open_transport(self._home, self._config, self._terms, self._log))
         return partial(self._run_daemons, opened, carried)

@@ -32,6 +32,7 @@ from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
+from node.sessions.received.keeping import ReceivedSessions
 from node.sessions.recording.open_sessions import OpenSessions
 from node.sessions.records import HOLDS, load_open
 from node.sessions.replicas.progress import SessionProgress
@@ -159,6 +160,7 @@ class StandaloneDaemon:
         register_local_calls(self.control, opened, self.annotations, wall_ms, self._on_record)
         DeletionApi(self._deletions).register(self.control)
         RecordImportApi(self._deletions, self._open.resume).register(self.control)
+        ReceivedSessions(opened.library, self.annotations, wall_ms).register(self.control)
         DesktopApi(opened.home).register(self.control)
         LinkApi(tor).register(self.control)
         progress = SessionProgress(opened.library, lambda _file: 0, lambda: REPLICAS)

@@ -1,6 +1,6 @@
 """The wiring of the daemon components that store and restore recordings; it has no logic of its own."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 from consensus.calendar import Timeline
 from consensus.ids import Digest, Network, SessionId
@@ -10,12 +10,17 @@ from node.net.swarm import Swarm
 from node.net.transfer import Readable
 from node.overlay.peer import Peer
 from node.runtime.log import EventLog
+from node.sessions.devices.beacon import with_newest_beacon
+from node.sessions.devices.exchange import DeviceExchange
+from node.sessions.devices.holds import HoldWatch
+from node.sessions.devices.rescue import HeldReplicas
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.index_log import IndexLog
 from node.sessions.index.sync import IndexSync
 from node.sessions.open_home import OpenHome
+from node.sessions.received.keeping import ReceivedSessions
 from node.sessions.recording.lifecycle import SessionLifecycle
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.replicas.download_audit import DownloadAudit
@@ -87,13 +92,24 @@ class StorageServices:
         )
         sources = (survey, restore, reader, self.annotations, self.replication)
         self.restoration = Restoration(library, host, inventory, *sources, connected, log, min(RETRY_S, epoch_s / 4))
-        self._sharing = IndexSync(me, host, store, self.index, self.annotations, reader, log, opened.home.path)
+        self.devices = DeviceExchange(library, self.annotations, host.clock.now)
+        self.received = ReceivedSessions(library, self.annotations, host.clock.now, self.review.note)
+        rescue = HeldReplicas(library, self.devices.roster, self.received, replicas, inventory.is_erased)
+        self._holds = HoldWatch(library, self.annotations, self.devices.roster, rescue)
+        self._sharing = IndexSync(
+            me, host, store, self.index, self.annotations, reader, self.devices, log, opened.home.path
+        )
         self._audit = DownloadAudit(me, host, inventory, swarm, epoch_s, log, peer.shedding)
-        self.index.fold = lambda bodies: self.catalog.without_stale_pointers(self.annotations.fold(bodies))
+        self.index.fold = self._fold
         self.index.is_cataloged = self.catalog.is_safe
         self.index.before_snapshot = reader.read_own_log
         self.annotations.on_spooled = self.catalog.wake
         self.restoration.on_restored = self._on_restored
+        self.custodian.before_discard = rescue.keep
+        self.devices.on_observed = self._holds.wake
+
+    def _fold(self, bodies: Sequence[bytes]) -> list[bytes]:
+        return with_newest_beacon(self.catalog.without_stale_pointers(self.annotations.fold(bodies)))
 
     def _encoded(self, chunk: Digest, j: int) -> Readable | None:
         return self.catalog.encode_replica(chunk, j) or self.replication.encode_replica(chunk, j)
@@ -109,6 +125,7 @@ class StorageServices:
             "sessions": self.sessions.run,
             "review": self.review.run,
             "sharing": self._sharing.run,
+            "holds": self._holds.run,
             "catalog": self.catalog.run,
             "restoration": self.restoration.run,
             "download audit": self._audit.run,

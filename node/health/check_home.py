@@ -29,12 +29,15 @@ from node.health.status import check_protection, count_overdue, describe_overdue
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.trial_restore import is_restored
+from node.sessions.archive.status import delivery_findings
 from node.sessions.deletions.queries import DELETIONS, due_sessions, orphan_totals
 from node.sessions.id_prefix import name_sessions
+from node.sessions.index.catalog_rows import DEVICES_SPLIT, LATE_HOLD
 from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.protection import KnownBackups, are_keys_backed_up
 from node.sessions.read_home import describe_store_error, open_for_reading
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import HOLDS, newest, sessions_in
 from node.sessions.storage.own_lease import describe_own_lease, has_open_lapse
 from node.sessions.storage.replica_disk import DISK_FAILURE
@@ -101,7 +104,7 @@ def check_files(home: Home, scan: DamageScan | None = None) -> Iterator[Finding]
 
 
 def check_failures(home: Home) -> Iterator[Finding]:
-    """Report the background work whose last attempt failed."""
+    """Report the background work whose last attempt failed, and deliveries that have stalled."""
     for activity, message in failed_work(home).items():
         if activity == DISK_FAILURE:
             yield Finding("replicas.disk", message)
@@ -109,10 +112,15 @@ def check_failures(home: Home) -> Iterator[Finding]:
             yield Finding("upkeep.overdue", message, subject=activity)
         elif activity == TOR_VERSION:
             yield Finding("tor.unrecommended", message)
+        elif activity == DEVICES_SPLIT:
+            yield Finding("devices.split", message)
+        elif activity == LATE_HOLD:
+            yield Finding("hold.late", message, subject=message)
         elif kind_of(activity) == PART:
             yield Finding("part.failed", message, subject=activity)
         else:
             yield Finding("work.failed", message, subject=activity)
+    yield from delivery_findings(home, wall_ms())
 
 
 def vault_file(home: Home) -> Generator[Finding, None, bool | None]:
@@ -267,7 +275,7 @@ def check_backup(home: Home) -> Iterator[Finding]:
         yield Finding("lease.overdue", describe_own_lease(lease))
     totals = status["protection"]
     command = backup_command(config.backup_to, "" if "backup.same_disk" in status["backup_warnings"] else account.place)
-    if home.network.exists() and answers(home.path):
+    if home.network.exists() and answers(home.path) and not _has_received(home):
         return  # the health monitor reports sessions that wait too long for replicas
     if totals["unconfirmed"]:
         sessions = format_count(totals["unconfirmed"], "session")
@@ -277,6 +285,13 @@ def check_backup(home: Home) -> Iterator[Finding]:
         advice = "; ".join([f"back up to another disk with {command}", *_left_out(home)])
         where = "neither fully replicated nor backed up" if home.network.exists() else "only on this disk"
         yield Finding("sessions.unprotected", f"{sessions} {where}: {advice}")
+
+
+def _has_received(home: Home) -> bool:
+    """Return whether the library has other nodes' sessions, which only a backup protects."""
+    with suppress(CommandError), open_for_reading(home.records) as reader:
+        return reader.count(RECEIVED) > 0
+    return False
 
 
 def _only_destination(home: Home, configured: str) -> str | None:
@@ -322,7 +337,8 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
         return
     try:
         with open_for_reading(home.records) as reader:
-            recent = islice(newest(reader), RECENT_SESSIONS)
+            own = newest(reader, wanted=lambda session: reader.get(RECEIVED, (session,)) is None)
+            recent = islice(own, RECENT_SESSIONS)
             openings = [reader.get("sessions", (one.session,)) for one in recent]
             used = [open_opening(unpack(Signed, opening)).key_generation for opening in openings if opening is not None]
     except CommandError as error:

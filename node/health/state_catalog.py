@@ -26,7 +26,7 @@ from node.jobs.directory import JOB, JOB_ERROR
 from node.joining.sync.trusted_block import TRUSTED_BLOCK
 from node.net.contacts import CONTACTS, INVITED_CONTACTS
 from node.net.traffic import TRAFFIC
-from node.network_spec.membership import FORMER_NETWORK, LOST_NETWORK, NETWORK, NEXT_NETWORK
+from node.network_spec.membership import FORMER_NETWORK, LOST_NETWORK, NETWORK, NEXT_NETWORK, SOURCE_NETWORK
 from node.payouts.address_requests.request_files import ADDRESS_REQUEST
 from node.payouts.batches.inbox import LOST_SIGNED_BATCHES, RECEIVED_BATCH, SIGNED_BATCH, UNFINISHED_BATCH
 from node.payouts.batches.send_problems import SEND_PROBLEM
@@ -36,6 +36,7 @@ from node.payouts.payrolls.due_file import DUE_PERIODS
 from node.payouts.payrolls.payroll_replacement import PAYROLL, TAKEN_PAYROLL
 from node.payouts.stages.stage_change import APPLIED_STAGES, LOST_APPLIED_STAGES
 from node.search.index_files import SEARCH_REVISION
+from node.sessions.archive.links import ARCHIVE, ROUND, SOURCE
 from node.sessions.keys.key_restore_test import KEY_TEST
 from node.sessions.losses import LOST_JOURNALS, LOST_TIMESTAMPS
 from node.sessions.storage.offload import OFFLOAD_POSITION
@@ -117,6 +118,10 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     *WEB_CREDENTIALS.values(),
     WRITTEN_SNAPSHOTS,
     UNANSWERED_RESTORE,
+    ARCHIVE,
+    SOURCE,
+    ROUND,
+    SOURCE_NETWORK,
 )
 PERMANENT_FILES: Final = (PERMANENT_LOG, PERMANENT_VOTING_KEYS, *PERMANENT_ONIONS)
 LOSS_CHECKS: Final = (

@@ -46,6 +46,7 @@ from node.network_spec.stage_revisions import LedgerSpan, ledger_spans
 from node.overlay.replicas import custody_index
 from node.payouts.batches.send_problems import read_problems
 from node.payouts.payrolls.due_file import DuePeriod, read_due
+from node.sessions.archive.links import ArchiveLinks
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
 from node.sessions.deletions.queries import (
@@ -400,7 +401,9 @@ def count_overdue(home: Home, reader: Reader) -> int:
     if not (age_ms := round(home.config().retention_s * 1000)):
         return 0
     now = wall_ms() - (_DAEMON_DELAY_MS if answers(home.path) else 0)
-    return len([*islice(overdue_sessions(reader, age_ms, now), OVERDUE_MAX)])
+    undelivered = ArchiveLinks(home.archive).undelivered()  # they have a finding of their own
+    overdue = (session for session in overdue_sessions(reader, age_ms, now) if session not in undelivered)
+    return len([*islice(overdue, OVERDUE_MAX)])
 
 
 def describe_overdue(count: int) -> str:
@@ -408,7 +411,7 @@ def describe_overdue(count: int) -> str:
     return (
         f"{'at least ' if count >= OVERDUE_MAX else ''}{format_count(count, 'session is', 'sessions are')} "
         "overdue for deletion under store.retention: run `lucid-node recover`, or start or restart the node; "
-        "a session is deleted one day after its first notice"
+        "a session is deleted one day after its first notice, and on a paired device only while the node runs"
     )
 
 

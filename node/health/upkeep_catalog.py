@@ -7,6 +7,7 @@ from node.backup.upkeep import BACKUP, DRILL, ERASURE, FULL_DRILL, READ_BACK
 from node.files.state_file import FileChecks
 from node.health.upkeep import HEALTH
 from node.search.upkeep import INDEX
+from node.sessions.archive.upkeep import COLLECTION, DELIVERY
 from node.sessions.upkeep import RECOVERY, RETENTION, STAMPING, SURVEY
 from node.upkeep.declaration import UpkeepCatalog
 from node.upkeep.job_child import run_job
@@ -20,7 +21,21 @@ def _file_checks() -> FileChecks:
 
 
 UPKEEP: Final = UpkeepCatalog(
-    jobs=(SURVEY, RECOVERY, RETENTION, STAMPING, BACKUP, ERASURE, DRILL, FULL_DRILL, READ_BACK, INDEX, HEALTH),
+    jobs=(
+        SURVEY,
+        RECOVERY,
+        RETENTION,
+        STAMPING,
+        BACKUP,
+        ERASURE,
+        DRILL,
+        FULL_DRILL,
+        READ_BACK,
+        DELIVERY,
+        COLLECTION,
+        INDEX,
+        HEALTH,
+    ),
     program=__name__,
     file_checks=_file_checks,
 )

@@ -28,6 +28,8 @@ from pipeline import durable
 from pipeline.clock import wall_ms
 
 HOME_VERSION: Final = 1
+RECEIVING_VERSION: Final = 2
+"""The layout of a directory with another node's session, for which 0.6.0 would derive a wrong key."""
 
 
 def _parse_since(data: bytes) -> int:
@@ -85,6 +87,12 @@ class Home:
     """Exists during a move to a network, so that an emptied `next_network` is not a request for standalone use."""
     former_networks = _HomePath("networks")
     """Directory of the files and payrolls of the networks that this node has left, by network ID."""
+    source_networks = _HomePath("networks.others")
+    """Directory of the files of the networks that anchored received sessions, by network ID."""
+    importing = _HomePath("importing")
+    """Directory of the markers of imports in progress (node/sessions/received/unfinished)."""
+    archive = _HomePath("archive")
+    """Directory of the archives and sources of this node, and of its deliveries (node/sessions/archive/links)."""
     contacts = _HomePath("contacts")
     """The remembered addresses of other members (node/net/contacts)."""
     invited = _HomePath("contacts.invited")
@@ -178,7 +186,7 @@ class Home:
     rejected_settings = _HomePath("config.toml.rejected")
     """The last settings file with which a restart failed (node/daemon/reloading)."""
     version = _HomePath("version")
-    """The layout version of this directory. A version newer than `HOME_VERSION` is refused."""
+    """The layout version of this directory. A version newer than `RECEIVING_VERSION` is refused."""
     control = _HomePath("control")
     """The daemon's control socket."""
     onion = _HomePath("onion")
@@ -313,6 +321,12 @@ class Home:
             self.write_settings(chosen)
         durable.replace(self.version, f"{HOME_VERSION}\n".encode(), 0o644)
 
+    def allow_received(self) -> None:
+        """Raise the layout version before another node's session is stored. Raises OSError."""
+        version = f"{RECEIVING_VERSION}\n".encode()
+        if not self.version.exists() or self.version.read_bytes() != version:
+            durable.replace(self.version, version, 0o644)
+
     def is_half_created(self) -> bool:
         """Return whether only the keys survived a power cut after `init`, which up to 0.6.0 synced nothing else."""
         try:
@@ -379,10 +393,10 @@ class Home:
             )
         if not text.strip().isdigit():
             raise UsageError(f"{self.version} is damaged: {remedy}")
-        if int(text) > HOME_VERSION:
+        if int(text) > RECEIVING_VERSION:
             raise UsageError(
                 f"{self.path} was written by a newer lucid-node (layout {int(text)}, "
-                f"this version supports {HOME_VERSION}): update this program; nothing was changed"
+                f"this version supports {RECEIVING_VERSION}): update this program; nothing was changed"
             )
 
     def config(self) -> Config:

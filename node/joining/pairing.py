@@ -1,4 +1,4 @@
-"""Pairing offers, with which a new device gets the owner's master keys and network, but an identity of its own."""
+"""Pairing offers, with which a device gets the owner's master keys: when it is new, and again after a rotation."""
 
 import os
 from collections.abc import Callable
@@ -10,6 +10,8 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.records import pack, unpack
+from node.control.client import answers
+from node.control.declaration import NoFields
 from node.exits import UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
@@ -17,12 +19,20 @@ from node.home.data_directory import Home
 from node.joining.enrolment import FetchedNetwork
 from node.network_spec.membership import load
 from node.network_spec.network_file import open_terms
+from node.sessions.calls import DEVICES
+from node.sessions.devices.roster import ROTATE_AFTER_REMOVAL, DeviceRoster
 from node.sessions.index.annotations import Annotations
+from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
+from node.sessions.local_fallback import NodeCaller
 from node.sessions.open_home import open_for_writing
+from node.store import StoreBusyError
 from node.store.index import NAME_MAX
+from node.store.reading import has_store
 from node.text.ordinary_text import is_ordinary_line, normalise_text
 from node.text.value_parsers import decode_message
 from node.wallet import pairing
+from node.wallet.passphrases import public_node_id
+from node.wallet.rotation import adopt_masters
 from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.clock import wall_ms
@@ -39,14 +49,15 @@ class WrittenOffer:
     expires: Millis
 
 
-def write_offer(
-    home: Home, out: str | Path, device_name: str | None, unlock_keys: Callable[[], Secrets]
-) -> WrittenOffer:
-    """Write an offer for one new device. The keys are unlocked once `out` is known to be free. Raises CommandError."""
+def write_offer(caller: NodeCaller, out: str | Path, device_name: str | None) -> WrittenOffer:
+    """Write an offer for one device. The keys are unlocked once `out` is known to be free. Raises CommandError."""
+    home = caller.home
     home.check()
     name = _name(device_name)
     with output(out) as file:
-        secrets = unlock_keys()
+        secrets = caller.unlock()
+        if has_store(home.store) and caller.ask(DEVICES, NoFields()).get("needs_rotation"):
+            raise UnavailableError(f"{ROTATE_AFTER_REMOVAL}, and make the offer afterwards")
         network = pack(load(home.network)[0]) if home.network.exists() else b""
         now = wall_ms()
         code = pairing.new_code()
@@ -71,6 +82,21 @@ class OpenedOffer:
         """Return the owner's master keys with a new identity and a new account."""
         return Secrets(os.urandom(32), os.urandom(32), self.offer.masters)
 
+    def reconnect(self, home: Home, ask_passphrase: Callable[[], bytes | None], *, force: bool = False) -> Secrets:
+        """Give a stopped, paired node the offer's master keys. Raises CommandError, and can then be repeated."""
+        home.check()
+        if answers(home.path):
+            raise UnavailableError(
+                f"the node in {home.path} is running with the current keys: run `lucid-node quit`, then accept"
+            )
+        if self.offer.origin == public_node_id(home):
+            raise UsageError("this device has made the offer: accept it on the other one")
+        if not force and is_missing_keys(home.records):
+            raise UnavailableError(f"{KEYS_MISSING}; if you have no newer export, add --force")
+        secrets = adopt_masters(home.vault, ask_passphrase(), self.offer.masters)
+        self.introduce(home, secrets)
+        return secrets
+
     def introduce(self, home: Home, secrets: Secrets) -> None:
         """Add both devices to the owner's session index. Raise UnavailableError if it cannot be written."""
         first = self.offer
@@ -79,13 +105,24 @@ class OpenedOffer:
 
         async def add_devices() -> None:
             async with open_for_writing(home, home.config(), secrets) as opened:
-                await Annotations(opened.store, opened.chunks, secrets).edit(
-                    lambda index: index.add_device(first.origin, first.made, first.name),
-                    lambda index: index.add_device(me, at, self.name, self.number),
+                annotations = Annotations(opened.store, opened.chunks, secrets)
+                listed = {device.node for device in await annotations.devices()}
+                await annotations.edit(
+                    lambda index: (
+                        None if first.origin in listed else index.add_device(first.origin, first.made, first.name)
+                    ),
+                    lambda index: None if me in listed else index.add_device(me, at, self.name, self.number),
                 )
+                if listed:
+                    await annotations.republish()
+                roster = DeviceRoster(opened.library, annotations)
+                await roster.confirm(first.origin)
+                await roster.report()
 
         try:
             trio.run(add_devices)
+        except StoreBusyError as error:
+            raise UnavailableError(f"{error}: run the same command again") from error
         except OSError as error:
             raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
 

@@ -60,6 +60,9 @@ FORMER_NETWORK: Final = replace(
     on_damage=OnDamage.IGNORE,
     effect="the anchors from that former network cannot be proved",
 )
+SOURCE_NETWORK: Final = replace(
+    FORMER_NETWORK, pattern="networks.others/*/network", effect="the anchors of imported sessions cannot be checked"
+)
 NEXT_NETWORK: Final = StateFile(
     "network.next",
     lambda data: NETWORK.parse(data) if data else None,

@@ -61,7 +61,9 @@ class ObjectStore(Protocol):
 class DirectoryObjectStore:
     """An object store in a directory, for example on an external disk or a network share."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, *, is_shared: bool = False) -> None:
+        """With `is_shared`, whoever may enter the directory can read the objects, whatever the umask."""
+        self._is_shared = is_shared
         self.root = root
         self.title = str(root)
 
@@ -116,6 +118,13 @@ class DirectoryObjectStore:
             durable.create(path, data)  # unlike `replace`, this does not read the whole directory
         except FileExistsError:
             durable.replace(path, data)
+        if self._is_shared:
+            self._share(name)
+
+    def _share(self, name: str) -> None:
+        for path in (self.root / part for part in (Path(name), *Path(name).parents[:-1])):
+            with suppress(OSError):  # FAT and many network shares have no modes
+                path.chmod(path.stat().st_mode | (0o055 if path.is_dir() else 0o044))
 
     def write_error(self, error: OSError) -> UnavailableError:
         """Return the error, with its remedy, for a failure to write to the directory or to create it."""

@@ -21,6 +21,7 @@ from node.sessions.replicas.repair_client import repair_session
 from pipeline.proofs.archive import OPTIONAL_FILES
 
 _WAIT_ADVICE: Final = "export it again in an epoch or two (an epoch is one hour on mainnet)"
+_ASK_RECORDER: Final = "export it again after its recorder has delivered or exported the final anchors"
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,8 @@ def prepare_bundle(
             "(omit --with-chunks, --playable and --to)"
         )
     level = check_records(local, records, anchors, deletion)
+    if records.received is not None and deletion is not None:  # a verifier accepts only the recorder's deletion
+        deletion = records.received.source_deletion or None
     timestamps = local.timestamps.load(records)
     manifest = records.manifest
     assert manifest is not None
@@ -106,9 +109,10 @@ def prepare_bundle(
     former = None
     if terms is not None and terms.network != network_of(home):
         former = former_network_file(home.former_networks, terms.network)
+        former = former if former.exists() else former_network_file(home.source_networks, terms.network)
     not_final = None
     if level == "witnessed":
-        not_final = NEVER_CLOSED if former else obstacle() or _WAIT_ADVICE
+        not_final = _ASK_RECORDER if records.received else NEVER_CLOSED if former else obstacle() or _WAIT_ADVICE
     warnings = BundleWarnings(
         no_anchors=missing if anchors is None else None,
         not_final=not_final,

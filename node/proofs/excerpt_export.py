@@ -2,7 +2,7 @@
 
 import mmap
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from consensus.encoding import MalformedError
@@ -17,6 +17,8 @@ from pipeline.excerpts.content import open_excerpt
 from pipeline.proofs.handover_record import Recipient
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.sealing.seal import SessionKeys
+
+_PIECE_BYTES = 1 << 20
 
 
 def build_excerpt(
@@ -66,3 +68,8 @@ def build_excerpt(
 def _check(written: memoryview, secret: bytes, plan: ExcerptPlan) -> None:
     if open_excerpt(read_excerpt(written), secret).runs != plan.content.runs:
         raise MalformedError("it differs from its preview")
+
+
+def in_pieces(excerpt: memoryview) -> Iterator[bytes]:
+    """Yield an excerpt in pieces that are small enough to copy."""
+    return (bytes(excerpt[start : start + _PIECE_BYTES]) for start in range(0, len(excerpt), _PIECE_BYTES))

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Literal
 
 from consensus.ids import Digest, SessionId
 from node.exits import ErrorId, UsageError
@@ -19,6 +19,8 @@ from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, Se
 from node.sessions.export.proof_page import fits_in_page, page_beside, page_with
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.onchain.verdict import first_voters
+from node.sessions.read_home import open_for_reading, resolve_session
+from node.sessions.received.rows import RECEIVED
 from node.text.console import shell_word
 from node.text.request_fields import check_choices, check_type
 from pipeline.exhibits.names import LATEST_VERSION, VERSIONS, VIDEO
@@ -32,8 +34,6 @@ if TYPE_CHECKING:
     from node.sessions.export.playback import Recording
     from node.wallet.vault import Secrets
     from pipeline.exhibits.files import Exhibit
-
-_PIECE: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +73,11 @@ class ExportRequest:
     """The format of an exhibit. Lucid 0.6.0 can check only version 1."""
     from_admission: bool = False
     """Export an excerpt from when the first guest joined, with the admission, the consent, the name and the rights."""
+
+    @property
+    def session_name(self) -> str:
+        """The session's ID or ID prefix in hex."""
+        return self.session if isinstance(self.session, str) else self.session.hex()
 
     @property
     def selection(self) -> ExcerptSelection | None:
@@ -125,6 +130,7 @@ def export(
 
     Only a playable bundle and remarks need the node's `secrets`. Without them, the vault is unlocked as usual.
     """
+    request = with_possible_selection(home, request)
     prepared, caller = _prepare(home, request, secrets)
     opening, manifest = prepared.records.opening, prepared.records.manifest
     assert manifest is not None
@@ -135,8 +141,10 @@ def export(
         handover = _handover(caller, request, opening) if request.is_playable else None
         parts, total = prepared.parts(handover), prepared.size(handover)
     else:
+        from node.proofs.excerpt_export import in_pieces  # loads the key handling and the video code
+
         plan, file = _excerpt(caller, request, prepared, progress)
-        parts, total = (bytes(file[at : at + _PIECE]) for at in range(0, len(file), _PIECE)), len(file)
+        parts, total = in_pieces(file), len(file)
     if request.exhibit:
         exhibit, parts = _exhibit(caller, request, prepared, plan, parts, progress)
         total += exhibit.video.data_bytes
@@ -184,13 +192,31 @@ def preview_excerpt(home: Home, request: ExportRequest, *, secrets: "Secrets | N
     return _plan(caller, request, prepared)[1]
 
 
+def with_possible_selection(home: Home, request: ExportRequest) -> ExportRequest:
+    """Turn the request for a playable bundle of a received session into one for an excerpt of all of it.
+
+    Only the recorder can sign the key in a bundle, whereas anyone who can play a session can prove an excerpt.
+    """
+    check_type("home", home, Home)
+    check_type("request", request, ExportRequest)
+    _check_request(request)
+    if request.selection is not None or not request.is_playable:
+        return request
+    with open_for_reading(home.records) as reader:
+        if reader.get(RECEIVED, (resolve_session(reader, request.session_name),)) is None:
+            return request
+    if request.remarks:
+        raise UsageError("another node recorded this session, so it is exported as an excerpt: omit --remarks")
+    return replace(request, excerpt=ExcerptSelection(), with_chunks=False)
+
+
 def _prepare(home: Home, request: ExportRequest, secrets: "Secrets | None") -> tuple[PreparedBundle, NodeCaller]:
     check_type("home", home, Home)
     check_type("request", request, ExportRequest)
     _check_request(request)
     prepared = prepare_bundle(
         home,
-        request.session if isinstance(request.session, str) else request.session.hex(),
+        request.session_name,
         with_chunks=request.selection is None and (request.with_chunks or request.is_playable),
         anchored=request.anchored,
         from_genesis=request.from_genesis,

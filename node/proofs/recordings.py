@@ -13,6 +13,7 @@ from node.sessions.export.playback import Recording
 from node.sessions.export.verification import check_in_parallel
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
+from node.sessions.received.secret import secret_of
 from node.sessions.replicas.repair_client import repair_session
 from node.sessions.storage.tiers import chunks_of
 from node.text.console import format_time
@@ -44,7 +45,7 @@ def open_session(name: str, home: Home, secrets: Callable[[], Secrets]) -> Recor
     manifest = kept.manifest
     files = chunks_of(home)
     assert manifest is not None
-    secret = secrets().session_secret(opening.key_generation, opening.session)
+    secret = secret_of(secrets(), kept)
     gaps = manifest.gaps
     ended = manifest.ended
     repair = partial(repair_session, LocalSessions.of(home), opening.session)

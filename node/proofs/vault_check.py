@@ -85,7 +85,7 @@ def _has_wrong_master(home: Home, reader: Reader, secrets: Secrets) -> bool:
             break
         with suppress(MalformedError, CommandError):
             records = records_of(reader, session)
-            if not records.chunks or records.opening.key_generation not in unchecked:
+            if not records.chunks or records.received or records.opening.key_generation not in unchecked:
                 continue
             if derives_keys_of(secrets, records):
                 unchecked.remove(records.opening.key_generation)

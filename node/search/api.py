@@ -22,6 +22,7 @@ from node.search.session_list import SearchableSession, SearchableSessions
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome
+from node.sessions.received.secret import secret_of
 from node.sessions.records import SessionRecords
 from node.sessions.storage.tiers import chunks_of
 
@@ -84,8 +85,7 @@ class SearchApi:
                 return await trio.to_thread.run_sync(self._run, searcher, sessions, in_range, query, arguments, only)
 
     def _given_names(self, records: SessionRecords) -> dict[str, str]:
-        opening = records.opening
-        secret = partial(self._opened.secrets.session_secret, opening.key_generation, opening.session)
+        secret = partial(secret_of, self._opened.secrets, records)
         return given_names(records, chunks_of(self._opened.home), secret)
 
     async def _resolve(self, prefix: str) -> SessionId:

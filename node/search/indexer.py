@@ -27,6 +27,7 @@ from node.search.matching import FOLDING
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.export.playback import Recording
 from node.sessions.read_home import closed_session, open_for_reading
+from node.sessions.received.secret import secret_of
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import sessions
 from node.sessions.storage.tiers import chunks_of
@@ -282,7 +283,7 @@ class SearchIndexer:
             opening, manifest, chunks = kept.opening, kept.manifest, kept.chunks
         assert manifest is not None
         files = chunks_of(self._home)
-        secret = self._secrets.session_secret(opening.key_generation, session)
+        secret = secret_of(self._secrets, kept)
         return Recording(
             opening, manifest.gaps, manifest.ended, chunks, kept.heads, lambda chunk: files.read(chunk.file), secret
         )

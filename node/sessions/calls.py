@@ -181,6 +181,14 @@ class SessionHoldRelease(SessionHold):
     release_reason: str
 
 
+class SessionLocation(TypedDict):
+    """The paired device that has a session."""
+
+    node: Hex
+    name: str
+    length_ms: Annotated[int | None, "The length of the recording; null while it is open."]
+
+
 class SessionAnnotations(TypedDict):
     """The label, notes and legal holds of one session."""
 
@@ -191,7 +199,15 @@ class SessionAnnotations(TypedDict):
     holds: list[SessionHold]
     released_holds: list[SessionHoldRelease]
     legal_hold: bool
+    hold_state: NotRequired[
+        Annotated[
+            str | None,
+            "`confirmed`, `requested` (the device that has the session has not confirmed it) or `late` (it had deleted "
+            "the session); null without a hold.",
+        ]
+    ]
     deleted: bool
+    stored_on: NotRequired[Annotated[SessionLocation | None, "Null unless devices are paired."]]
 
 
 class AnnotationChange(SessionAnnotations):
@@ -379,12 +395,18 @@ class DeviceRow(TypedDict):
     at: Time
     offer: Annotated[Hex | None, "The pairing offer that the device used."]
     reused: Annotated[bool, "Whether another device used the same single-use offer."]
+    state: NotRequired[
+        Annotated[str, "`this`, `connected`, `unheard`, `behind`, `ahead`, `diverged`, `removed` or `rejecting`."]
+    ]
+    heard: NotRequired[Annotated[Time | None, "When the device last announced itself."]]
 
 
 class DeviceList(TypedDict):
     """The result of `devices`."""
 
     devices: list[DeviceRow]
+    problems: NotRequired[Annotated[list[str], "Why devices do not exchange their changes, each with the fix."]]
+    needs_rotation: NotRequired[Annotated[bool, "Whether a removed device still has the newest master key."]]
 
 
 DEVICES: Final = DaemonCall(
@@ -394,6 +416,17 @@ DEVICES: Final = DaemonCall(
     "List the owner's devices.",
     http=HttpRoute("GET", "operate", log_as=None),
     early=True,
+)
+
+
+class RemoveDeviceArguments(TypedDict):
+    """The arguments of `remove_device`."""
+
+    device: Annotated[str, "The device's name, or its node ID or a prefix of it."]
+
+
+REMOVE_DEVICE: Final = DaemonCall(
+    "remove_device", RemoveDeviceArguments, DeviceList, "Stop accepting the changes of a paired device.", early=True
 )
 
 
@@ -476,6 +509,7 @@ class PlannedDeletion(TypedDict):
     chunks: int
     size: Annotated[int, "Bytes of its chunks on this disk."]
     deletion: Annotated[DeletionSummary | None, "Set if the session is already deleted."]
+    undelivered: NotRequired[Annotated[list[str], "The archives that are still waiting for it."]]
 
 
 class DeletionPlanArguments(TypedDict):
@@ -488,6 +522,7 @@ class PlannedDeletions(TypedDict):
     """The result of `deletion_plan`."""
 
     sessions: list[PlannedDeletion]
+    unheard: NotRequired[Annotated[list[str], "The paired devices that did not say whether they hold a session."]]
 
 
 DELETION_PLAN: Final = DaemonCall(
@@ -512,6 +547,7 @@ class DeleteResult(TypedDict):
 
     session: Hex
     deletion: DeletionSummary
+    unheard: NotRequired[Annotated[list[str], "The paired devices that did not say whether they hold a session."]]
 
 
 DELETE: Final = DaemonCall(
@@ -588,4 +624,11 @@ KEEP_CHUNK: Final = DaemonCall(
 
 KEEP_HEAD: Final = DaemonCall("keep_head", KeepArguments, KeepResult, "Store a session's signed head.", early=True)
 
+KEEP_RECEIVED: Final = DaemonCall(
+    "keep_received",
+    NoFields,
+    NoFields,
+    "Store the records of a session that `import` or a delivery has verified.",
+    file="the records",
+)
 KEEP_MANIFEST: Final = DaemonCall("keep_manifest", KeepArguments, KeepResult, "Store a session's manifest.", early=True)

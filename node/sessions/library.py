@@ -10,6 +10,8 @@ from consensus.ids import Millis, SessionId
 from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError
 from node.home.layout import Journals, RecordPaths, SearchDirectory
+from node.sessions.archive.links import ArchiveLinks
+from node.sessions.received.unfinished import interrupted_imports
 from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
 from node.sessions.recording.spool import has_spool, import_spool, unreadable_bytes
 from node.sessions.records import SessionRecords, StoreLedger, load_open
@@ -51,6 +53,11 @@ class SessionLibrary:
     jobs: Path
     withholds_deletions: Callable[[], bool]
     """Returns whether deletions must not reach the network, because this is a trial restore."""
+    allow_received: Callable[[], None]
+    """Prepares the data directory for another node's session. Blocks; raises OSError."""
+    importing: Path
+    links: ArchiveLinks
+    network_file: Path
 
     def storage(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""
@@ -113,9 +120,26 @@ def _clear(folder: Path) -> None:
 
 async def reclaim(library: SessionLibrary) -> tuple[list[SessionId], list[OrphanFile]]:
     """Recover sessions from orphaned metadata archives. Return those sessions, and the files that remain orphaned."""
-    orphans = await find_orphans(library.store, library.chunks)
+    orphans = await _find_true_orphans(library)
     back = await import_metadata_archives(library.store, library.chunks, library.secrets, orphans) if orphans else []
-    left = await find_orphans(library.store, library.chunks) if back else orphans
+    left = await _find_true_orphans(library) if back else orphans
     left = [file for file in left if file.session is None or not is_recording(library.journals.of(file.session))]
     await save_orphan_totals(library.store, left)
     return back, left
+
+
+async def _find_true_orphans(library: SessionLibrary) -> list[OrphanFile]:
+    """Return the files without a record, except those of imports. What a dead import left is still in its source."""
+    orphans = await find_orphans(library.store, library.chunks)
+    with interrupted_imports(library.importing) as (sessions, are_dead):
+        for session in sessions if are_dead else ():
+            if library.store.peek("sessions", (session,)) is None:
+                for orphan in (orphan for orphan in orphans if orphan.session == session):
+                    library.chunks.delete(orphan.file)
+                library.timestamps.remove(session)
+    # An import may also have finished during the search.
+    return [
+        orphan
+        for orphan in orphans
+        if orphan.session not in sessions and library.store.peek("files", (orphan.file,)) is None
+    ]

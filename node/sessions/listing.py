@@ -14,6 +14,7 @@ from consensus.ids import Millis, SessionId
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import CommandError, UnavailableError
 from node.home.layout import Journals
+from node.home.peer_names import PeerNames
 from node.sessions import calls
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.device_notes import device_in, device_of_open_session
@@ -23,6 +24,7 @@ from node.sessions.local import LocalSessions
 from node.sessions.onchain.former_rows import anchoring_networks
 from node.sessions.protection import KnownBackups, Protection
 from node.sessions.read_home import open_for_reading
+from node.sessions.received.rows import RECEIVED, SessionOrigin, read_received
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import HOLDS, load, newest
 from node.sessions.replicas.placement import stored_replication
@@ -31,7 +33,7 @@ from node.store.chunks.files import ChunkFiles
 from node.store.reading import Reader, has_store
 from node.text.ordinary_text import fold_text
 from pipeline.clock import wall_ms
-from pipeline.proofs.deletion import DeletionJson, deletion_to_json
+from pipeline.proofs.deletion import DeletionJson, deletion_to_json, read_deletion
 from pipeline.proofs.extent import joined_gaps, recorded_ms
 
 if TYPE_CHECKING:
@@ -50,6 +52,26 @@ Unlock = Callable[[], "Secrets | None"]
 """A function that returns the node's keys, or None if they are locked."""
 Lookup = Callable[[Sequence[str] | None], Mapping[str, calls.SessionAnnotations] | None]
 """A function that returns the annotations of the given sessions (None: all) by ID, or None if they are unreadable."""
+
+
+class ReceivedSession(TypedDict):
+    """The origin of a session that another node recorded."""
+
+    recorder: str
+    name: str
+    """The owner's name for the recorder, if any."""
+    at: int
+    source_deletion: DeletionJson | None
+    """The recorder's deletion of its own copy."""
+
+
+def received_json(received: SessionOrigin | None, names: PeerNames) -> ReceivedSession | None:
+    """Return the origin of a session for JSON and pages, or None for an own session."""
+    if received is None:
+        return None
+    deletion = deletion_to_json(read_deletion(received.source_deletion)) if received.source_deletion else None
+    recorder = received.recorder.hex()
+    return {"recorder": recorder, "name": names.get(recorder), "at": received.at, "source_deletion": deletion}
 
 
 class ListedSession(TypedDict):
@@ -80,6 +102,11 @@ class ListedSession(TypedDict):
     holds: list[calls.SessionHold] | None
     released_holds: list[calls.SessionHoldRelease] | None
     legal_hold: bool
+    hold_state: str | None
+    stored_on: calls.SessionLocation | None
+    received: ReceivedSession | None
+    archives: dict[str, bool] | None
+    """Whether each archive that is to get it has confirmed its delivery."""
     chain: calls.SessionAnchors | None
     former_networks: list[str] | None
     """The names of the networks that anchored it before the node moved, if there are any."""
@@ -261,13 +288,16 @@ def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: S
         row["chain"] = anchors.get(row["session"])
         row["former_networks"] = former.get(row["session"])
         row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None
-        _name_device(row, local, reader)
+        _add_origin(row, local, reader)
     has_local = reader is not None and reader.count("sessions") > 0
     return SessionList(shown, len(rows) > len(shown), annotations is not None, has_local)
 
 
-def _name_device(row: ListedSession, local: LocalSessions, reader: Reader | None) -> None:
+def _add_origin(row: ListedSession, local: LocalSessions, reader: Reader | None) -> None:
     session = _id(row["session"])
+    row["archives"] = local.links.possible_holders([session]) if local.links.path.exists() else {}
+    if reader is not None:
+        row["received"] = received_json(read_received(reader.get(RECEIVED, (session,))), local.names)
     if row["state"] == "open":
         row["device"] = device_of_open_session(local.journals.of(session))
     elif reader is not None:
@@ -303,6 +333,8 @@ def _annotate(row: ListedSession, entry: calls.SessionAnnotations) -> None:
     row["notes"] = entry["notes"]
     row["holds"] = entry["holds"]
     row["released_holds"] = entry.get("released_holds", [])  # the daemon may be of an earlier release
+    row["hold_state"] = entry.get("hold_state")
+    row["stored_on"] = entry.get("stored_on")
 
 
 def _read_annotations(
@@ -322,7 +354,7 @@ def _read_annotations(
         from node.sessions.index.annotations import read_index
 
         entries = [*read_index(masters, [piece for _, piece in reader.scan(entry_view.INDEX)]).entries().values()]
-    return {entry.session.hex(): entry_json(entry) for entry in entries}
+    return {entry.session.hex(): entry_json(entry, reader.get) for entry in entries}
 
 
 def _anchors(root: Path, sessions: list[str]) -> Mapping[str, calls.SessionAnchors]:

@@ -7,6 +7,8 @@ from pathlib import Path
 
 from node.home.data_directory import Home
 from node.home.layout import Journals, RecordPaths
+from node.home.peer_names import PeerNames
+from node.sessions.archive.links import ArchiveLinks
 from node.sessions.storage.tiers import chunks_of
 from node.sessions.timestamps.files import TimestampFiles
 from node.store.chunks.tiers import TieredChunks
@@ -27,6 +29,10 @@ class LocalSessions:
     """The file of the joined network. It is absent if the node has joined none."""
     former_networks: Path
     """The directory of the networks that the node has left."""
+    source_networks: Path
+    """The directory of the networks that anchored received sessions."""
+    links: ArchiveLinks
+    names: PeerNames
     open_chunks: Callable[[], TieredChunks]
     """Returns the chunk store, including offloaded chunks."""
     open_chunks_with_quota: Callable[[], TieredChunks]
@@ -43,6 +49,9 @@ class LocalSessions:
             chain=home.chain,
             network_file=home.network,
             former_networks=home.former_networks,
+            source_networks=home.source_networks,
+            links=ArchiveLinks(home.archive),
+            names=PeerNames(home.names),
             open_chunks=partial(chunks_of, home),
             open_chunks_with_quota=lambda: chunks_of(home, quota_bytes=home.config().quota_gb * 1_000_000_000),
         )

@@ -105,6 +105,7 @@ def _run_without_daemon(
     from node.sessions.deletions.api import DeletionApi
     from node.sessions.deletions.deletion import SessionDeleter
     from node.sessions.deletions.queries import needs_cleanup
+    from node.sessions.devices.api import DeviceApi
     from node.sessions.index.annotation_api import AnnotationApi, run_locally
     from node.sessions.index.annotations import Annotations
     from node.sessions.open_home import open_for_writing
@@ -115,6 +116,7 @@ def _run_without_daemon(
             annotations = Annotations(opened.store, opened.chunks, secrets)
             control = ControlServer(home.path)  # only its table of handlers is used
             AnnotationApi(opened.store, annotations, wall_ms).register(control)
+            DeviceApi(opened.library, annotations).register(control)
             deletions = SessionDeleter(opened.library, annotations, wall_ms)
             DeletionApi(deletions).register(control)
             register(opened, annotations, control)

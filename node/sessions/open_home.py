@@ -11,7 +11,9 @@ from node.exits import CommandError
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.home.trial_restore import is_unconfirmed, may_erase_elsewhere
+from node.sessions.archive.links import ArchiveLinks
 from node.sessions.library import SessionLibrary, import_spools
+from node.sessions.received.rows import RECEIVED
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import held_files, summarise
 from node.sessions.storage.store_location import engine
@@ -51,6 +53,10 @@ class OpenHome:
             self.home.records,
             self.home.jobs,
             self._withholds_deletions,
+            self.home.allow_received,
+            self.home.importing,
+            ArchiveLinks(self.home.archive),
+            self.home.network,
         )
 
     def _withholds_deletions(self) -> bool:
@@ -121,6 +127,8 @@ async def open_for_writing(
     """
     async with open_store(home, stays=stays, on_full=on_full) as store:
         await summarise(store)
+        if store.count(RECEIVED):  # a restore, or the repair of a damaged version file, may have lowered it
+            home.allow_received()
         await import_spools(home.journals, store, AdminLog(home.admin_log, secrets.identity))
         chunks = chunks_of(home, quota_bytes=config.quota_gb * 1_000_000_000)
         chunks.hold(await held_files(store))

@@ -74,7 +74,7 @@ RECORDS: Final = SessionPart(
         "manifest.json",
         "deletion.cbor",
     ),
-    tables=("sessions", "chunks", "heads", "manifests", "deletions", "summaries", "written"),
+    tables=("sessions", "chunks", "heads", "manifests", "deletions", "summaries", "written", "received", "foreign"),
 )
 ANCHORS: Final = SessionPart(
     "anchors",
@@ -82,7 +82,7 @@ ANCHORS: Final = SessionPart(
     InBackup.SNAPSHOT,
     OnScrub.REPORTED,
     exported=("anchors.cbor",),
-    paths=("networks",),
+    paths=("networks", "networks.others"),
     tables=("evidence", "former"),
 )
 TIMESTAMPS: Final = SessionPart(
@@ -154,13 +154,14 @@ MACHINE_PATHS: Final = (
     "upkeep",
     "upkeep.lock",
     "sync",
+    "importing",
 )
 """Entries that are no part of a session, and that snapshots leave out. A backup stores the vault separately."""
 NODE_PATHS: Final = (
     *("version", "node-id", "config.toml", "config.toml.rejected", "torrc", "updates", "backup.keys", "moving"),
     *("network", "network.provisional", "network.next", "contacts", "contacts.invited", "eras", "leaving", "payrolls"),
     *("onion", "rpc.onion", "web.onion", "tor-commands", "portal"),
-    *("access", "machines", "agreements", "names", "policies", "web", "alerts", "history", "drill"),
+    *("access", "machines", "agreements", "names", "policies", "web", "alerts", "history", "drill", "archive"),
 )
 """Entries that are no part of a session, and that snapshots include."""
 NODE_TABLES: Final = (

@@ -11,7 +11,9 @@ from consensus.ids import SessionId
 from node.exits import CheckFailedError, ErrorId, NotFoundError, UnavailableError, UsageError
 from node.home.layout import RecordPaths
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
+from node.sessions.index.entry_view import VIEW, is_deleted
 from node.sessions.records import SessionRecords, load, newest
+from node.store import Key
 from node.store.integrity import RECOVER_HINT, REDO, is_behind, store_remedy
 from node.store.reading import Reader, StoreDamagedError, read_only
 
@@ -60,17 +62,33 @@ def is_outdated(paths: RecordPaths, reader: Reader) -> bool:
     return True
 
 
-def resolve_session(reader: Reader, wanted: str) -> SessionId:
-    """Return the session with an ID prefix of at least 4 digits. Raises UsageError or NotFoundError."""
+def resolve_session(reader: Reader, wanted: str, *, elsewhere: bool = False) -> SessionId:
+    """Return the session with an ID prefix of at least 4 digits. Raises UsageError or NotFoundError.
+
+    With `elsewhere`, it may be one that only the session index knows.
+    """
     if not is_id_prefix(wanted):
         raise UsageError(
             f"{wanted} is neither a file nor a session ID: `lucid-node sessions` lists them", ErrorId.SESSION_NOT_FOUND
         )
-    rows = reader.scan(
-        "sessions", start=(bytes.fromhex(wanted.ljust(64, "0")),), limit=1 if len(wanted) == 64 else None
-    )
-    ids = (SessionId(bytes(key[0])) for key, _ in rows)  # type: ignore[arg-type]
-    return resolve_prefix(wanted, takewhile(lambda session: session.hex().startswith(wanted.lower()), ids))
+    if matches := _with_prefix(reader, "sessions", (), wanted):
+        return resolve_prefix(wanted, matches)
+    session = resolve_prefix(wanted, _with_prefix(reader, VIEW, ("entry",), wanted))
+    if not elsewhere:
+        fate = "was deleted on" if is_deleted(reader, session) else "is stored on"
+        raise NotFoundError(
+            f"session {session.hex()[:12]} {fate} another of your devices, which `lucid-node sessions` names: run this "
+            "there, or if this node recorded it, fetch it with `lucid-node restore`",
+            ErrorId.SESSION_ELSEWHERE,
+        )
+    return session
+
+
+def _with_prefix(reader: Reader, table: str, prefix: Key, digits: str) -> list[SessionId]:
+    start = (*prefix, bytes.fromhex(digits.ljust(64, "0")))
+    rows = reader.scan(table, prefix, start, limit=1 if len(digits) == 64 else None)
+    ids = (SessionId(bytes(key[-1])) for key, _ in rows)  # type: ignore[arg-type]
+    return [*takewhile(lambda session: session.hex().startswith(digits.lower()), ids)]
 
 
 def newest_session(paths: RecordPaths) -> SessionId:

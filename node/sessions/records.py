@@ -21,6 +21,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, SessionId
 from consensus.records import Most, pack, unpack
 from node.sessions import summaries
+from node.sessions.received.rows import RECEIVED, SessionOrigin, read_received
 from node.sessions.summaries import Summary, build_summary, read_row
 from node.store import ABSENT, Delete, Key, Put, Store
 from pipeline.proofs.bundle import Evidence, Read
@@ -109,6 +110,13 @@ class SessionRecords:
     manifest_bytes: bytes | None
     rows: tuple[Row, ...]
     heads: tuple[Signed, ...]
+    received: SessionOrigin | None = None
+    """None for a session that this node recorded."""
+
+    @property
+    def holder(self) -> bytes | None:
+        """The key of this node, if it received the session."""
+        return None if self.received is None else self.received.holder.key
 
     @property
     def opening(self) -> Opening:
@@ -160,10 +168,14 @@ class RowSource(Protocol):
 
 
 def _decode_records(
-    opening: bytes, manifest: bytes | None, rows: Iterable[bytes], heads: Iterable[bytes]
+    opening: bytes, manifest: bytes | None, rows: Iterable[bytes], heads: Iterable[bytes], received: bytes | None
 ) -> SessionRecords:
     return SessionRecords(
-        opening, manifest, tuple(unpack(Row, row) for row in rows), tuple(unpack(Signed, head) for head in heads)
+        opening,
+        manifest,
+        tuple(unpack(Row, row) for row in rows),
+        tuple(unpack(Signed, head) for head in heads),
+        read_received(received),
     )
 
 
@@ -174,7 +186,7 @@ def load(reader: RowSource, session: SessionId, *, with_heads: bool = True) -> S
         return None
     rows = [value for _, value in reader.scan("chunks", (session,))]
     heads = [value for _, value in reader.scan("heads", (session,))] if with_heads else []
-    return _decode_records(opening, reader.get("manifests", (session,)), rows, heads)
+    return _decode_records(opening, reader.get("manifests", (session,)), rows, heads, reader.get(RECEIVED, (session,)))
 
 
 async def load_one(store: Store, session: SessionId, *, with_heads: bool = True) -> SessionRecords | None:
@@ -187,7 +199,8 @@ async def load_one(store: Store, session: SessionId, *, with_heads: bool = True)
         return None
     rows = [value async for _, value in store.scan("chunks", (session,))]
     heads = [value async for _, value in store.scan("heads", (session,))] if with_heads else []
-    return _decode_records(opening, await store.get("manifests", (session,)), rows, heads)
+    manifest, received = await store.get("manifests", (session,)), await store.get(RECEIVED, (session,))
+    return _decode_records(opening, manifest, rows, heads, received)
 
 
 async def load_open(store: Store) -> list[SessionRecords]:
@@ -204,6 +217,11 @@ async def load_open(store: Store) -> list[SessionRecords]:
             if store.peek("manifests", (session,)) is None and (kept := await load_one(store, session)) is not None:
                 records[session] = kept
     return [records[session] for session in sorted(records)]
+
+
+def has_recording(get: Callable[[str, Key], bytes | None], session: SessionId) -> bool:
+    """Return whether a store, whose rows `get` reads, has a session that is not deleted."""
+    return get("sessions", (session,)) is not None and get("deletions", (session,)) is None
 
 
 async def held_sessions(store: Store) -> set[SessionId]:

@@ -19,10 +19,11 @@ Each Index instance writes under a new client ID, which costs about 15 bytes. A 
 conflicting histories after a disk is restored from a backup.
 
     root        key          value (canonical CBOR)
-    labels      session      text                 the last write wins
+    labels      session      text                 of concurrent labels, any one wins
     started     session      ms
-    dossiers    session      opaque bytes
+    dossiers    session      opaque bytes         Whereabouts (index_entry.py), which its recorder writes
     notes       session/id   [ms, text]           concurrent notes are all kept
+                             [ms, text, "label"]  a paired device's copy of a label, shown only if another label wins
     holds       session/id   [ms, reason]         a release removes the holds that its device knew of
     bookmarks   session/id   [position, ms, author, text]
     released    session/id   [ms, reason, ms, actor, reason]   a former hold and its release
@@ -71,6 +72,7 @@ _HEAD: Final = len(KIND) + KEY_ID_BYTES
 _ROOTS: Final = ("labels", "started", "dossiers", "notes", "holds", "devices", "deletions", "bookmarks", "released")
 
 Body = NewType("Body", bytes)
+_LABEL_COPY: Final = "label"
 _REMARKS: Final = ("notes", "holds")
 _SETS: Final = (*_REMARKS, "bookmarks", "released")
 """The roots with any number of keys per session."""
@@ -313,13 +315,8 @@ class Index:
             if type(value := self._value(root, session.hex())) is kind:
                 fields[name] = value
         for root in _REMARKS:
-            remarks: list[tuple[int, str, str]] = []
-            for key in self._remarks.get((root, session), ()):
-                match self._value(root, key):
-                    case [int(at), str(text)]:
-                        remarks.append((at, key, text))
-                    case _:
-                        pass
+            keys = self._remarks.get((root, session), ())
+            remarks = [(one.at, key, one.text) for key in keys if (one := self._remark(root, session, key))]
             if remarks:
                 fields[root] = tuple([Remark(Millis(at), text) for at, _, text in sorted(remarks)])
         # A released version deletes a session without removing its bookmarks.
@@ -329,6 +326,15 @@ class Index:
         if released := sorted(filter(None, map(ReleasedHold.read, values))):
             fields["released_holds"] = tuple(released)
         return IndexEntry(session, **fields) if fields else None  # type: ignore[arg-type]
+
+    def _remark(self, root: str, session: SessionId, key: str) -> Remark | None:
+        match self._value(root, key):
+            case [int(at), str(text)]:
+                return Remark(Millis(at), text)
+            case [int(at), str(text), kind] if kind == _LABEL_COPY and text != self._value("labels", session.hex()):
+                return Remark(Millis(at), f"Another label, from an edit on two devices at once: {text}")
+            case _:
+                return None
 
     def _bookmarks(self, session: SessionId) -> tuple[Bookmark, ...]:
         bookmarks = []
@@ -375,14 +381,27 @@ class Index:
             self._merged[body_name(body)] = None
         return body
 
-    def label(self, session: SessionId, text: str) -> Body | None:
-        """Set a session's label, or remove it with an empty text. Raises ValueError for a text that is too long."""
-        return self._set("labels", session.hex(), validate_text(text, most=TEXT_MAX) or None)
+    def label(self, session: SessionId, text: str, at: Millis | None = None) -> Body | None:
+        """Set a session's label, or remove it with an empty text. Raises ValueError for a text that is too long.
+
+        With `at`, the label becomes a note of that time if another device's concurrent label wins.
+        """
+        text, former = validate_text(text, most=TEXT_MAX), self._value("labels", session.hex())
+        if text == (former or ""):
+            return None
+        with self._transaction() as said:
+            for key in self._remarks.get(("notes", session), ()):
+                if isinstance(note := self._value("notes", key), list) and note[1:] == [former, _LABEL_COPY]:
+                    self._put("notes", key, None)
+            self._put("labels", session.hex(), text or None)
+            if text and at is not None and len(self._roots["devices"]):
+                self._put("notes", self._fresh(session), [int(at), text, _LABEL_COPY])
+        return said()
 
     def start(self, session: SessionId, started: Millis, dossier: bytes | None = None) -> Body | None:
-        """Record a session's start time and the location of its metadata archive. Raises ValueError above 2 KiB."""
+        """Record a session's start time and its whereabouts. Raises ValueError if those exceed 2 KiB."""
         if dossier is not None and len(dossier) > DOSSIER_BYTES_MAX:
-            raise ValueError(f"the location of a metadata archive has at most {DOSSIER_BYTES_MAX} bytes")
+            raise ValueError(f"the whereabouts of a session have at most {DOSSIER_BYTES_MAX} bytes")
         with self._transaction() as said:
             self._put("started", session.hex(), int(started))
             if dossier is not None:
@@ -396,7 +415,7 @@ class Index:
     def remove_note(self, session: SessionId, note: Remark) -> Body | None:
         """Remove one note with this time and text, if there is any."""
         for key in self._remarks.get(("notes", session), ()):
-            if self._value("notes", key) == [note.at, note.text]:
+            if self._remark("notes", session, key) == note:
                 return self._set("notes", key, None)
         return None
 

@@ -1,9 +1,13 @@
 """One session's entry in the owner's index, and the index's keys. Reading these does not need the CRDT (index.py)."""
 
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
-from consensus.ids import Millis, SessionId
+from blake3 import blake3
+
+from consensus.encoding import MalformedError, decode, encode
+from consensus.ids import Millis, NodeId, SessionId
 from pipeline.sealing.seal import RecordKey, expand, extract
 
 LABEL: Final = b"lucid/index/v1"
@@ -49,6 +53,26 @@ class ReleasedHold(NamedTuple):
                 return None
 
 
+class Whereabouts(NamedTuple):
+    """What the device that has a session tells the owner's other devices."""
+
+    node: NodeId
+    name: str
+    length_ms: int | None
+    """None while the session is open."""
+    confirmed: bytes
+    """The `hold_id` of each legal hold that the device has stored, and so obeys."""
+
+    def to_bytes(self) -> bytes:
+        """Return the encoding for `IndexEntry.dossier`."""
+        return encode([*self])
+
+
+def hold_id(hold: Remark) -> bytes:
+    """Return the 8 bytes that name a legal hold."""
+    return blake3(encode([hold.at, hold.text])).digest(length=8)
+
+
 @dataclass(frozen=True, slots=True)
 class IndexEntry:
     """The merged annotations of one session."""
@@ -68,6 +92,28 @@ class IndexEntry:
     def legal_hold(self) -> bool:
         """Whether any device has put the session on legal hold."""
         return bool(self.holds)
+
+    @property
+    def whereabouts(self) -> Whereabouts | None:
+        """Where the session is, if a paired device has said so. Those up to 0.6.0 do not."""
+        with suppress(MalformedError):
+            match decode(self.dossier or b"\x80"):
+                case [bytes(node), str(name), int() | None as length_ms, bytes(confirmed)]:
+                    return Whereabouts(NodeId(node), name, length_ms, confirmed)
+                case _:
+                    pass
+        return None
+
+    def hold_state(self, *, has_recording: bool) -> Literal["confirmed", "requested", "late"] | None:
+        """Return whether the legal holds protect the recording, given whether this device has it."""
+        if not self.holds:
+            return None
+        if has_recording:
+            return "confirmed"
+        if self.deletion is not None:
+            return "late"
+        confirmed = b"" if self.whereabouts is None else self.whereabouts.confirmed
+        return "confirmed" if any(hold_id(hold) in confirmed for hold in self.holds) else "requested"
 
 
 def derive_key(master: bytes) -> tuple[bytes, RecordKey]:

@@ -39,6 +39,7 @@ LOGGED: Final = frozenset(
     {
         *("sessions", "chunks", "files", "heads", "manifests", "written", "placements", "dossiers"),
         *("deletions", "deleting", "leaving"),
+        *("received", "foreign"),  # the secrets and anchors of other nodes' sessions
         *("index", "owed", "holds", "catalog"),
         *("evidence", "earned"),  # data derived from blocks that have been pruned
         *("replicas", "holdings"),  # the replicas this node has signed for, and their owners

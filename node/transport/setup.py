@@ -14,7 +14,7 @@ Source: docs/internals/architecture.md.
 
 import os
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from datetime import timedelta
@@ -109,9 +109,14 @@ def settings_needing_tor(config: Config) -> list[str]:
 
 
 @asynccontextmanager
-async def open_standalone_tor(home: Home, config: Config, log: EventLog) -> AsyncIterator[Tor | None]:
-    """Provide a standalone node with tor, but only if a setting needs it. Raises UnavailableError, UsageError."""
-    if not settings_needing_tor(config):
+async def open_standalone_tor(
+    home: Home, config: Config, log: EventLog, locations: Iterable[str] = ()
+) -> AsyncIterator[Tor | None]:
+    """Provide a standalone node with tor, but only if a setting or one of the `locations` that it uses needs it.
+
+    Raises UnavailableError, UsageError.
+    """
+    if not (settings_needing_tor(config) or any(map(_ELSEWHERE.match, locations))):
         yield None
         return
     async with _open_node_tor(home, config, log) as (tor, _mode):

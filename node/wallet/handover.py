@@ -69,6 +69,12 @@ def to_identity(secret: bytes, public: bytes) -> Recipient:
     return Recipient(public, 0, 0, b"", bindings.crypto_box_seal(secret, box))
 
 
+def shared_secret(identity: KeyPair, public: bytes) -> bytes:
+    """Return the X25519 secret that only two nodes can compute, each from its identity and the other's public key."""
+    own = bindings.crypto_sign_ed25519_sk_to_curve25519(identity.secret)
+    return bindings.crypto_scalarmult(own, bindings.crypto_sign_ed25519_pk_to_curve25519(public))
+
+
 def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
     """Decrypt the session's secret with a passphrase. Raises CheckFailedError if the passphrase is wrong."""
     for recipient in handover.recipients:

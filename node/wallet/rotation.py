@@ -8,7 +8,7 @@ recorded after it.
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -34,6 +34,28 @@ def rotate(file: Path, phrase: bytes | None, *, account: bool = False) -> Secret
 def update(file: Path, phrase: bytes | None, exported: Secrets) -> Secrets:
     """Add the keys of an export of the same node to its vault. No key is removed. Raises the errors of `rotate`."""
     return _rewrite(file, phrase, phrase, lambda held: merge_secrets(held, exported))
+
+
+def adopt_masters(file: Path, phrase: bytes | None, offered: Sequence[bytes]) -> Secrets:
+    """Add the master keys of another device of the owner, so that both have the same newest one.
+
+    Keys are only appended, because this node's sessions name theirs by number. Raises the errors of `rotate`.
+    """
+
+    def adopt(held: Secrets) -> Secrets:
+        if offered[0] != held.masters[0]:
+            raise UsageError("the offer is from a device that this one was never paired with; nothing was changed")
+        if offered[-1] in held.masters[:-1]:
+            raise UsageError(
+                "this device has newer keys than the offer: run `lucid-node pair offer --out FILE` here instead, "
+                "and accept that on the other device"
+            )
+        added = [] if offered[-1] == held.masters[-1] else [key for key in offered if key not in held.masters]
+        if len(held.masters) + len(added) > GENERATIONS_MAX:
+            raise UsageError(f"the vault has reached its limit of {GENERATIONS_MAX} master keys")
+        return replace(held, masters=(*held.masters, *added))
+
+    return _rewrite(file, phrase, phrase, adopt)
 
 
 def change_passphrase(file: Path, phrase: bytes | None, new_phrase: bytes) -> Secrets:

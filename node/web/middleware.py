@@ -26,6 +26,8 @@ NETWORK_FILE_PATHS: Final = frozenset(
     }
 )
 """The forms that also carry a network file. They authenticate a request before they read its body."""
+UPLOAD_PATH: Final = "/import"
+"""The route that streams a body of any size to disk, after it has authenticated the request by its headers."""
 PORT_MAX: Final = 65_535
 POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; media-src 'self' blob:; "
@@ -80,7 +82,8 @@ def _refusal(request: Request) -> Response | None:
         return PlainTextResponse("this is a node's private web UI: open it at 127.0.0.1\n", 403)
     most = BODY_BYTES_MAX + (FILE_BYTES_MAX if path in NETWORK_FILE_PATHS else 0)
     length = headers.get("content-length", "0")
-    if "transfer-encoding" in headers or not length.isdecimal() or int(length) > most:
+    is_upload = path == UPLOAD_PATH and bool(headers.get("x-csrf"))  # without it, the token would be sought in the body
+    if "transfer-encoding" in headers or not length.isdecimal() or (int(length) > most and not is_upload):
         if "text/html" in headers.get("accept", ""):
             text = translatable("The file or the text is too large. Go back, and check what you chose.")
             return error_page(request, 413, RefusedForm("", {}, [Refusal(text)]))

@@ -288,14 +288,14 @@ def _read_files(findings: _Findings, archive: memoryview) -> dict[str, memoryvie
     return files
 
 
-def with_deletion(verdict: Verdict, signed: bytes) -> Verdict:
-    """Add a signed deletion record to a verdict. An invalid record is added as a fault."""
+def with_deletion(verdict: Verdict, signed: bytes, holder: bytes | None = None) -> Verdict:
+    """Add a signed deletion record to a verdict, or a fault if `verify_deletion` refuses it."""
     findings = _Findings()
     opening = verdict.opening
     manifest = verdict.manifest
     if opening is None or manifest is None:
         return verdict  # already has faults
-    deletion = findings.try_parse("deletion", lambda: verify_deletion(signed, opening, manifest))
+    deletion = findings.try_parse("deletion", lambda: verify_deletion(signed, opening, manifest, holder))
     return replace(verdict, faults=(*verdict.faults, *findings.faults), deletion=deletion)
 
 
@@ -449,11 +449,12 @@ def _check_chunk(opening: Opening, chunk: Chunk, read: Read) -> Fault | None:
         return Fault("chunk", f"cannot be read: {error.strerror or error}", chunk.name)
     if data is None:
         return Fault("chunk", CHUNK_MISSING, chunk.name)
-    reason = _find_chunk_fault(opening, chunk, data)
+    reason = find_chunk_fault(opening, chunk, data)
     return None if reason is None else Fault("chunk", reason, chunk.name)
 
 
-def _find_chunk_fault(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | None:
+def find_chunk_fault(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | None:
+    """Return how a chunk's sealed bytes differ from its signed record, or None."""
     if Digest(blake3(data).digest()) != chunk.file:
         try:
             other = parse(data)[0]

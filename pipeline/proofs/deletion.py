@@ -57,13 +57,17 @@ def read_deletion(signed: bytes) -> Deletion:
     return unpack(Deletion, unpack(Signed, signed).body)
 
 
-def verify_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Deletion:
-    """Decode a deletion record. Raises MalformedError unless the session's signer issued it for this session."""
+def verify_deletion(signed: bytes, opening: Opening, manifest: Manifest, holder: bytes | None = None) -> Deletion:
+    """Decode a deletion record. Raises MalformedError unless the session's signer issued it for this session.
+
+    In the library of a node that received the session, that `holder` may sign it too. No bundle has such a record.
+    """
     deletion = read_deletion(signed)
     outer = unpack(Signed, signed)
     if (deletion.session, deletion.manifest) != (opening.session, identity(manifest, opening.network)):
         raise MalformedError("it belongs to another session or manifest")
-    if deletion.by != opening.identity or not verify(deletion.by, outer.signature, NAME, opening.network, outer.body):
+    is_entitled = deletion.by in (opening.identity, holder)
+    if not is_entitled or not verify(deletion.by, outer.signature, NAME, opening.network, outer.body):
         raise MalformedError("the session's signer did not sign it")
     return deletion
 

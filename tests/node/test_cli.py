@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.cli import main, parser
-from node.home.data_directory import HOME_VERSION
+from node.home.data_directory import RECEIVING_VERSION
 from pipeline.proofs.bundle import NO_SIGNER
 from tests.node.command_line import Typed, home, passphrase, recorded, typed
 from tests.system import cut_commands
@@ -171,7 +171,7 @@ def test_usage_errors_exit_2(home: Path) -> None:
 
 
 def test_data_directory_from_newer_version_is_refused(recorded: str, typed: Typed, home: Path) -> None:
-    (home / "version").write_text(f"{HOME_VERSION + 1}\n")
+    (home / "version").write_text(f"{RECEIVING_VERSION + 1}\n")
     for words in (["sessions"], ["verify", recorded], ["record", "--input", "/dev/zero"], ["recover"], ["scrub"]):
         code, _, output = typed(*words)
         assert (code, "newer" in output) == (2, True)

@@ -19,6 +19,7 @@ from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.received.rows import RECEIVED, read_received
 from node.store.reading import Reader
 from pipeline.proofs.manifest import Signed, open_opening
 
@@ -44,7 +45,9 @@ def local_tombstones(reader: Reader) -> dict[SessionId, Tombstone]:
     for key, signed in reader.scan(DELETIONS):
         assert isinstance(key[0], bytes)
         try:
-            generation = open_opening(unpack(Signed, reader.get("sessions", key) or b"")).key_generation
+            opening = open_opening(unpack(Signed, reader.get("sessions", key) or b""))
+            received = read_received(reader.get(RECEIVED, key))
+            generation = opening.key_generation if received is None else received.generation
         except MalformedError:
             generation = 0
         manifest = manifest_digest(reader.get("manifests", key) or b"")

@@ -14,6 +14,7 @@ from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.index.entry_view import INDEX
+from node.sessions.received.rows import RECEIVED
 from node.store import ABSENT, CommitConflictError, Put
 
 
@@ -53,6 +54,8 @@ class RecordImportApi:
         if store.peek("sessions", (session,)) is not None:
             return False
         changes = [Put(*split_record_key(key), value, ABSENT) for key, value in rows_in(rows)]
+        if any(row.table == RECEIVED for row in changes):
+            await trio.to_thread.run_sync(self._deletions.library.allow_received)
         try:
             await store.commit([row for row in changes if store.peek(row.table, row.key) is None])
         except CommitConflictError:  # the network has restored it meanwhile

@@ -56,7 +56,7 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     more: dict[str, object] = {"network": network.terms.network if network else None, "quota_gb": quota}
     more |= show_expected_traffic(network.terms, home, console) | storage_fields(network.terms) if network else {}
     if pair is not None:
-        _finish_pairing(pair, console)
+        _finish_pairing(pair, console, has_network=network is not None)
         more["paired_with"] = pair.offer.origin
     print_keys(home, secrets, console, more)
     console.say(BACK_UP_KEYS)
@@ -101,12 +101,14 @@ def _open_pairing_offer(args: argparse.Namespace) -> "OpenedOffer | None":
     return open_offer(args)
 
 
-def _finish_pairing(pair: "OpenedOffer", console: Console) -> None:
-    console.say(f"  owner     the same as on {pair.offer.name}; labels, notes and holds appear on both devices")
-    try:
-        pair.discard()
-    except OSError as error:
-        console.warn(f"{pair.file} has been used but cannot be removed ({error.strerror}): delete it yourself")
+def _finish_pairing(pair: "OpenedOffer", console: Console, *, has_network: bool) -> None:
+    from node.commands.storage.pair import NEEDS_NETWORK, discard_offer
+
+    shared = "; labels, notes and holds appear on both devices while both nodes run" if has_network else ""
+    console.say(f"  owner     the same as on {pair.offer.name}{shared}")
+    if not has_network:
+        console.warn(NEEDS_NETWORK)
+    discard_offer(pair, console)
 
 
 def define_init(parser: CommandParser) -> None:

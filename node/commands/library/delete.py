@@ -24,6 +24,7 @@ from node.sessions.calls import (
     DeletionPlanArguments,
     OrphanSummary,
     PlannedDeletion,
+    PlannedDeletions,
 )
 from node.sessions.deletions.remains import ENCRYPTED_COPY, Remainder, find_remains
 from node.sessions.local import LocalSessions
@@ -41,10 +42,13 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
         return _delete_unknown(args, home, console)
     caller = NodeCaller(home, args.passphrase_file)
     named, skipped = (args.session, []) if args.session else _select(args, caller, console)
-    plans = caller.ask(DELETION_PLAN, DeletionPlanArguments(sessions=named))["sessions"]
+    planned = caller.ask(DELETION_PLAN, DeletionPlanArguments(sessions=named))
+    plans = planned["sessions"]
     new = {plan["session"]: plan for plan in plans if plan["deletion"] is None}
     for line in _format_plans(plans if args.session or not new else [*new.values()], home):
         console.say(line)
+    if new:
+        _warn_of_others(planned, console)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
     reason = (
@@ -59,6 +63,13 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.logged_outcome = "succeeded" if new else None
     _print_result(console, plans, done, skipped, _erase_elsewhere(caller, console, set(sessions)))
     return NO if skipped else DONE
+
+
+def _warn_of_others(planned: PlannedDeletions, console: Console) -> None:
+    if unheard := planned.get("unheard"):
+        console.warn(f"not heard from {', '.join(unheard)}: a legal hold that was placed there would come too late")
+    for archive in sorted({name for plan in planned["sessions"] for name in plan.get("undelivered", ())}):
+        console.warn(f"the archive {archive} has not confirmed its delivery, and may get only the signed records")
 
 
 def _select(args: argparse.Namespace, caller: NodeCaller, console: Console) -> tuple[list[str], list[str]]:
@@ -135,6 +146,7 @@ def _print_result(
             "deleted_before": [result for result in results if result["session"] not in sizes],
             "bytes": sum(sizes.values()),
             "skipped": skipped,
+            "unheard": sorted({name for result in results for name in result.get("unheard", ())}),
             "remains": [remainder._asdict() for remainder in remains],
         }
     )

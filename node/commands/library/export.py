@@ -11,7 +11,14 @@ from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.proofs.excerpt_selection import ChosenSpan, ExcerptSelection, parse_span, split_spans
-from node.proofs.export import ExportRequest, ExportResult, export, is_page_name, preview_excerpt
+from node.proofs.export import (
+    ExportRequest,
+    ExportResult,
+    export,
+    is_page_name,
+    preview_excerpt,
+    with_possible_selection,
+)
 from node.proofs.free_text import FREE_TEXT_HEADING, list_free_text
 from node.sessions.export.coverage import format_spans
 from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
@@ -24,7 +31,7 @@ from pipeline.stream import Stream
 
 def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
-    request = _request(args, console)
+    request = with_possible_selection(home, _request(args, console))
     secrets = None
     if request.selection is not None:
         secrets = NodeCaller(home, args.passphrase_file).unlock()

@@ -78,6 +78,11 @@ def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _describe_hold(change: AnnotationChange) -> str:
+    device = where["name"] if (where := change.get("stored_on")) else "its device"
+    if change.get("hold_state") == "requested":
+        return f"is on {device}: the hold is requested, and protects it once `lucid-node sessions` says ON HOLD"
+    if change.get("hold_state") == "late":
+        return f"was deleted on {device} before the hold reached it"
     if change["legal_hold"]:
         return "is on hold and cannot be deleted"
     return "was released from its hold" if change["changed"] else "is not on hold"
@@ -163,6 +168,7 @@ def define_hold(parser: CommandParser) -> None:
         logged(hold, action=lambda args: "release" if args.release else "hold"),
         "Name the sessions, or select them with filters. "
         "A session on legal hold cannot be deleted, either by `delete` or by the retention period. "
+        "A hold on the session of another paired device is only requested until that device confirms it. "
         "A released hold stays visible in `lucid-node sessions`, with who released it, when and why.",
         examples=['lucid-node hold last --reason "case 17"', "lucid-node hold last --release --reason settled"],
     )

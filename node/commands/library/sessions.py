@@ -154,7 +154,8 @@ def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: boo
     if extent is not None and extent.gaps:
         yield f"  {format_count(extent.gaps, 'gap')}"
     if row["device"]:
-        yield f"  device {row['device']}"
+        yield f"  visit from {row['device']}"
+    yield from _origin_lines(row)
     if has_network and (protection := row["protection"]) is not None and protection["backups"]:
         yield f"  {describe_protection(protection)}"
     if (gone := row["deletion"]) is not None:
@@ -167,12 +168,26 @@ def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: boo
     yield from _annotation_lines(row)
 
 
+def _origin_lines(row: ListedSession) -> Iterator[str]:
+    """Say where a session came from or is, and which archives have it."""
+    if (received := row["received"]) is not None:
+        yield f"  recorded by {received['name'] or received['recorder'][:12]}"
+        if (gone := received["source_deletion"]) is not None and row["deletion"] != gone:
+            yield f"  its recorder deleted the original at {format_local_time(gone['at'])}"
+    if row["chunks"] is None and (where := row["stored_on"]) is not None:
+        length = "" if where["length_ms"] is None else f", {clock(where['length_ms'] / 1000)} long"
+        yield f"  recorded on {where['name'] or where['node'][:12]}{length}"
+    for name, is_delivered in (row["archives"] or {}).items():
+        yield f"  delivered to the archive {name}" if is_delivered else f"  not confirmed by the archive {name}"
+
+
 def _annotation_lines(row: ListedSession) -> Iterator[str]:
     if row["label"]:
         yield f"  label {row['label']}"
     reasons = [hold["reason"] for hold in row["holds"] or () if hold["reason"]]
     if row["legal_hold"]:
-        yield "  ON HOLD" + (f" ({'; '.join(reasons)})" if reasons else "")
+        states = {"requested": "HOLD REQUESTED, not yet confirmed by its device", "late": "HOLD CAME TOO LATE"}
+        yield f"  {states.get(row['hold_state'] or '', 'ON HOLD')}" + (f" ({'; '.join(reasons)})" if reasons else "")
     for hold in row["released_holds"] or ():
         yield f"  {_format_released_hold(hold)}"
     for note in row["notes"] or ():

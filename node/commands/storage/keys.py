@@ -18,6 +18,7 @@ from node.files.output_files import output
 from node.home.data_directory import Home, passphrase_file
 from node.jobs.start_at_login import unlock_at_login
 from node.overlay.wire import format_peer_id
+from node.sessions.devices.client import devices_to_reconnect
 from node.sessions.keys.key_export import (
     check_stored_sessions,
     export,
@@ -34,6 +35,11 @@ from node.wallet.tpm import seal_and_verify
 from node.wallet.vault import Secrets, is_vault
 from pipeline import durable
 from pipeline.proofs.fingerprint import fingerprint
+
+EXPORT_AGAIN = (
+    "Earlier exports do not contain the new key: run `lucid-node keys export --out FILE`, "
+    "then `lucid-node keys check --from FILE`."
+)
 
 
 def write_new_file(file: Path, data: bytes) -> None:
@@ -177,11 +183,15 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(
             f"Sessions are now recorded under master key {len(secrets.masters) - 1}. Older sessions keep their keys."
         )
-    console.say(
-        "Earlier exports do not contain the new key: run `lucid-node keys export --out FILE`, "
-        "then `lucid-node keys check --from FILE`."
-    )
-    print_keys(home, secrets, console)
+    devices = [] if args.account else devices_to_reconnect(home, secrets)
+    if devices:
+        console.warn(
+            f"labels, notes and holds are no longer shared with {', '.join(devices)}. For each that you have, run "
+            "`lucid-node pair offer --out FILE` here and `lucid-node pair accept FILE` there. For a lost one, run "
+            "`lucid-node pair remove DEVICE`"
+        )
+    console.say(EXPORT_AGAIN)
+    print_keys(home, secrets, console, {"reconnect": devices})
     return DONE
 
 

@@ -11,6 +11,7 @@ from node.control.server import ControlServer
 from node.jobs.api import JobApi
 from node.search.api import SearchApi
 from node.search.index_switch import register_index_switch
+from node.sessions.devices.api import DeviceApi
 from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
 from node.sessions.keys.key_api import PassphraseApi, PlaybackKeyApi
@@ -29,6 +30,7 @@ def register_local_calls(
     """Register the calls that need no network. `on_record` is called after each new record."""
     RecorderApi(opened.store, on_record).register(control)
     AnnotationApi(opened.store, annotations, now).register(control)
+    DeviceApi(opened.library, annotations).register(control)
     JobApi(opened.home, opened.secrets).register(control)
     PassphraseApi(opened, partial(replace_passphrase, opened.home)).register(control)
     PlaybackKeyApi(opened.store, opened.secrets).register(control)

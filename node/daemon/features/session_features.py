@@ -64,6 +64,7 @@ class SessionFeature:
         register_local_calls(
             control, context.opened, context.annotations, context.host.clock.now, context.sessions.notify_sealed
         )
+        context.storage.received.register(control)
         restoration = context.storage.restoration
         RestoreApi(store, restoration, context.index, context.annotations, context.presence).register(control)
 
@@ -78,7 +79,8 @@ class DeletionFeature:
 
     def __init__(self, context: DaemonContext) -> None:
         now = context.host.clock.now
-        deletions = SessionDeleter(context.opened.library, context.annotations, now)
+        self._hearing = context.storage.devices.hearing
+        deletions = SessionDeleter(context.opened.library, context.annotations, now, self._hearing)
         retention = Retention(deletions, lambda: context.opened.config.retention_s, now)
         self._worker = DeletionWorker(context.host, deletions, context.replication, context.log)
         self.jobs = StoreJobs(context.sessions.open, deletions, retention, context.log, self._worker.wake)
@@ -89,3 +91,10 @@ class DeletionFeature:
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the deletion worker."""
         tasks.keep("deletion", self._worker.run)
+        tasks.keep("hearing", self._resume_after_hearings)
+
+    async def _resume_after_hearings(self) -> None:
+        while True:
+            await self._hearing.wait_for_end()
+            self._worker.recheck()
+            await self.jobs.expire()

@@ -263,6 +263,10 @@ class Inventory:
         """Iterate over the released replicas whose files have yet to be deleted."""
         return iter(self._custodies.removals)
 
+    def is_erased(self, chunk: Digest, owner: NodeId) -> bool:
+        """Return whether an owner has asked this node to delete a chunk."""
+        return self._custodies.removals.is_erased(chunk, owner)
+
     def get_evidence(self, root: Digest) -> ReplicaEvidence | None:
         """Return the signed receipt and deposit of the replica with this Merkle root, or None if not held here."""
         held = read_held(("held", root), self._custodies.rows.get(HOLDINGS, ("held", root)))

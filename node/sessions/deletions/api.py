@@ -50,7 +50,10 @@ class DeletionApi:
         wanted = dict.fromkeys(
             [resolve_prefix(prefix, await self._deletions.annotations.find_by_prefix(prefix)) for prefix in named]
         )
-        return {"sessions": [_format_plan(await self._deletions.plan(session)) for session in wanted]}
+        unheard = await self._deletions.unheard_devices()
+        plans = [await self._deletions.plan(session) for session in wanted]
+        links = self._deletions.library.links
+        return {"sessions": [_format_plan(plan, links.waiting_for(plan.session)) for plan in plans], "unheard": unheard}
 
     async def _delete(self, request: Request[calls.DeleteArguments]) -> calls.DeleteResult:
         """Delete one session, given by its full ID."""
@@ -74,6 +77,7 @@ class DeletionApi:
             )
         try:
             sessions = [SessionId(bytes.fromhex(name)) for name in named]
+            unheard = await self._deletions.unheard_devices()
             for session in sessions[1:]:  # a hold that was placed since the preview stops all of them
                 await self._deletions.plan(session)
             done = [await self._commit(session, reason) for session in sessions]
@@ -87,7 +91,7 @@ class DeletionApi:
             raise UnavailableError(f"the deletion is unfinished ({error}): correct that and delete again") from error
         finally:
             self._freed()
-        return done
+        return [{**result, "unheard": unheard} for result in done]
 
     async def _commit(self, session: SessionId, reason: str) -> calls.DeleteResult:
         try:
@@ -123,7 +127,7 @@ class DeletionApi:
         return {**summary, "kept": len(orphans) - len(free)}
 
 
-def _format_plan(plan: DeletionPlan) -> calls.PlannedDeletion:
+def _format_plan(plan: DeletionPlan, undelivered: list[str]) -> calls.PlannedDeletion:
     return {
         "session": plan.session.hex(),
         "started": plan.started,
@@ -131,4 +135,5 @@ def _format_plan(plan: DeletionPlan) -> calls.PlannedDeletion:
         "chunks": plan.chunks,
         "size": plan.size,
         "deletion": None if plan.deletion is None else deletion_to_json(plan.deletion),
+        "undelivered": undelivered if plan.deletion is None else [],
     }

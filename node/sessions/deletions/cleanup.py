@@ -106,9 +106,10 @@ class DeletionCleanup:
 
     def _remove_directories(self, sessions: Collection[SessionId]) -> None:
         library = self._library
-        for session in sessions:  # these two also keep state outside the session's directory
+        for session in sessions:  # these also keep state outside the session's directory
             library.timestamps.remove(session)
             library.search.remove(session)
+            library.links.note_change(session)
         names = {session.hex() for session in sessions}
         for parent in (library.records.root / entry for entry in SESSION_DIRECTORIES):
             if parent.is_dir():

@@ -23,6 +23,8 @@ from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
 from node.exits import CheckFailedError, ErrorId, NotFoundError, UnavailableError
 from node.sessions.deletions.cleanup import DeletionCleanup
 from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
+from node.sessions.devices.hearing import Hearing, paired_devices
+from node.sessions.devices.roster import DeviceRoster
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
@@ -59,7 +61,21 @@ class SessionDeleter:
     library: SessionLibrary
     annotations: Annotations
     now: Callable[[], Millis]
+    hearing: Hearing | None = None
+    """None in a process that cannot reach other devices."""
     _cleaning: trio.Lock = field(default_factory=trio.Lock, init=False)
+
+    async def may_delete_automatically(self) -> bool:
+        """Return whether the owner's other devices have had their chance to tell of a legal hold."""
+        if self.hearing is not None:
+            return await self.hearing.has_tried()
+        return not (self.library.network_file.exists() and await self.unheard_devices())
+
+    async def unheard_devices(self) -> list[str]:
+        """Ask the owner's other devices for their legal holds, and return the names of those that do not answer."""
+        roster = DeviceRoster(self.library, self.annotations)
+        devices = await (paired_devices(roster) if self.hearing is None else self.hearing.ask_briefly())
+        return [device.name for device in devices]
 
     async def plan(self, session: SessionId) -> DeletionPlan:
         """Return the effect of deleting a session.
@@ -182,8 +198,11 @@ class SessionDeleter:
             kept = await load_one(self.library.store, session)
             if kept is None or kept.manifest is None:
                 continue
-            with suppress(MalformedError):  # written by a newer release, or refers to a different manifest
-                verify_deletion(entry.deletion, kept.opening, kept.manifest)
+            # It was written by a newer release or refers to a different manifest, or a hold has just arrived.
+            with suppress(MalformedError, CommitConflictError):
+                verify_deletion(entry.deletion, kept.opening, kept.manifest, kept.holder)
+                if not await self.may_delete_automatically():
+                    break
                 await self._commit_deletion(kept, entry.deletion)
                 await self._log_automatic(session, "deleted on another device")
                 done.append(session)

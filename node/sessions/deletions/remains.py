@@ -20,6 +20,7 @@ from node.sessions.deletions.queries import kept_for_original
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import load
 from node.store.integrity import COMPACTION_REQUEST, DATA
 from node.text.console import format_count
@@ -54,10 +55,17 @@ def find_remains(
     for attempt in attempts:
         backups[attempt.where] = backups.get(attempt.where, attempt)._replace(until=attempt.until)
     remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *backups.values()]
+    for name, is_delivered in local.links.possible_holders(sessions).items():
+        what = "the recording" if is_delivered else "the recording, if it has been collected already"
+        remains.append(Remainder("archive", what, name, "until it is deleted there"))
     if is_restored(backup_state):
         where = "any backup destination that the restored snapshot did not list"
         remains.append(Remainder("unknown_backups", ENCRYPTED_COPY, where, "until you back up there again"))
-    if has_network:
+    with open_for_reading(local.records) as reader:
+        are_received = [reader.get(RECEIVED, (session,)) is not None for session in sessions]
+    if any(are_received):
+        remains.append(Remainder("recorder", "the original", "the node that recorded it", "until it is deleted there"))
+    if has_network and not (are_received and all(are_received)):
         until = "until each is online and learns of the deletion"
         remains.append(Remainder("replicas", ENCRYPTED_COPY, "storage nodes and your other devices", until))
     if is_unconfirmed(backup_state):

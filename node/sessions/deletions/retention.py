@@ -5,12 +5,15 @@
 
 A new or shorter setting, or a clock that jumps ahead, therefore deletes nothing immediately. `status`, `sessions` and
 the log show the notice, and the owner has a day to set a legal hold or correct the setting. A legal hold retains a
-session regardless of its age.
+session regardless of its age, and so does an archive that is still waiting for it. A paired device first tries to hear
+the holds of the others.
 """
 
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
+
+import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
@@ -41,13 +44,19 @@ class Retention:
         self._deletions = deletions
         self._setting = setting
         self._now = now
+        self._applying = trio.Lock()
 
     async def apply(self) -> RetentionResult:
         """Delete the sessions whose notice has expired, and start the notice for newly due ones.
 
         This reads a row for each old session.
         """
+        async with self._applying:
+            return await self._apply()
+
+    async def _apply(self) -> RetentionResult:
         store = self._deletions.library.store
+        undelivered = await trio.to_thread.run_sync(self._deletions.library.links.undelivered)
         age = round(self._setting() * 1000)
         result = RetentionResult([], [])
         due = set[SessionId]()
@@ -56,7 +65,8 @@ class Retention:
                 if int(key[0]) + age > self._now():
                     break
                 session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
-                ended = None if await self._is_exempt(session) else await self._end_time(session)
+                is_exempt = session in undelivered or await self._is_exempt(session)
+                ended = None if is_exempt else await self._end_time(session)
                 if ended is not None and ended + age <= self._now():
                     due.add(session)
                     await self._process_due(session, age, result)
@@ -74,7 +84,7 @@ class Retention:
         if noticed is None or noticed > now:
             await store.commit([Put(DUE, (session,), notice_row(now, age))])
             result.coming.append(session)
-        elif noticed + NOTICE_MS > now:
+        elif noticed + NOTICE_MS > now or not await self._deletions.may_delete_automatically():
             result.coming.append(session)
         else:
             with suppress(CheckFailedError):  # a legal hold was set concurrently

@@ -38,15 +38,21 @@ class DeletionWorker:
         """Wake the worker after a session has been deleted."""
         self._stirred.set()
 
+    def recheck(self) -> None:
+        """Look at the deletions of other devices again, because they may have been postponed."""
+        self._read = -1
+        self.wake()
+
     async def run(self) -> None:
         """Run until cancelled. The host must be running already."""
         await self._deletions.finish()
+        self._read = -1
         while True:
             self._stirred = trio.Event()
             if self._read != (read := self._deletions.annotations.changes):
+                self._read = read
                 for session in await self._deletions.apply_remote_deletions():
                     self._log.info("session.deleted", session=session, cause="another device")
-                self._read = read
             await self.release()
             with trio.move_on_after(POLL_S):
                 await self._stirred.wait()

@@ -40,7 +40,7 @@ def record_faults(
     level = "none"
     verdict = replace(verify(kept.evidence(None)), anchors=anchors)
     if deletion is not None:
-        verdict = with_deletion(verdict, deletion)
+        verdict = with_deletion(verdict, deletion, kept.holder)
     # An incident that the manifest itself records is part of the session's history, and is exported with it.
     faults = [fault for fault in verdict.faults if fault.part != "incident"]
     if not faults and anchors is not None:

@@ -253,7 +253,7 @@ def _verify_session(session: SessionId, local: LocalSessions, progress: Progress
         anchors, missing = anchors_of(local, session, reader, from_genesis=True)
         deletion = reader.get(DELETIONS, (session,))
     if deletion is not None:  # the chunks are gone, so only the records can be checked
-        return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing, []
+        return with_deletion(replace(verify(evidence), anchors=anchors), deletion, kept.holder), missing, []
     read = _reader(local.open_chunks(), lambda done: progress(done, total))
     verdict = replace(verify(replace(evidence, read=read), check_in_parallel), anchors=anchors)
     stamps = local.timestamps.load(kept) if verdict.valid else StoredTimestamps()

@@ -1,9 +1,8 @@
-"""Handlers that read and change the labels, notes, legal holds and bookmarks of sessions, and list devices.
+"""Handlers that read and change the labels, notes, legal holds and bookmarks of sessions.
 
 They need an open data directory but no network, so commands run them directly when no daemon is running.
 """
 
-from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -11,7 +10,6 @@ from functools import partial
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import unpack
-from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import ErrorId, UnavailableError, UsageError
 from node.sessions import calls
@@ -47,7 +45,6 @@ class AnnotationApi:
         control.register(calls.BOOKMARKS, self._bookmarks)
         control.register(calls.ADD_BOOKMARK, self._add_bookmark)
         control.register(calls.REMOVE_BOOKMARK, self._remove_bookmark)
-        control.register(calls.DEVICES, self._devices)
 
     async def _label(self, request: Request[calls.SessionTextArguments]) -> calls.AnnotationChange:
         return await self._apply(request.args["session"], self._edit("label", request.args["text"]))
@@ -91,7 +88,7 @@ class AnnotationApi:
 
         match action:
             case "label":
-                return lambda session, _entry: lambda index: index.label(session, text)
+                return lambda session, _entry: lambda index: index.label(session, text, self._now())
             case "hold":
                 return hold
             case "release":
@@ -165,7 +162,10 @@ class AnnotationApi:
 
     async def _result(self, entry: IndexEntry) -> calls.AnnotationChange:
         now = await self._annotations.entry(entry.session) or IndexEntry(entry.session)
-        return {"changed": replace(now, started=entry.started) != entry, **entry_json(now)}
+        return {
+            "changed": replace(now, started=entry.started, dossier=entry.dossier) != entry,
+            **entry_json(now, self._store.peek),
+        }
 
     async def _start(self, entry: IndexEntry) -> Change:
         """Return a change that records the start time once, so that devices without the records can list it."""
@@ -185,21 +185,15 @@ class AnnotationApi:
         """Return the annotations of all sessions, or of the given `sessions`."""
         named = request.args.get("sessions")
         if named is None:
-            return {"sessions": [entry_json(entry) for entry in (await self._annotations.entries()).values()]}
+            return {
+                "sessions": [
+                    entry_json(entry, self._store.peek) for entry in (await self._annotations.entries()).values()
+                ]
+            }
         if not all(len(session) == 64 and is_id_prefix(session) for session in named):
             raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each")
         entries = [await self._annotations.entry(SessionId(bytes.fromhex(session))) for session in named]
-        return {"sessions": [entry_json(entry) for entry in entries if entry is not None]}
-
-    async def _devices(self, _request: Request[NoFields]) -> calls.DeviceList:
-        """List the owner's devices, marking those that were paired with the same single-use offer."""
-        devices = await self._annotations.devices()
-        uses = Counter(device.offer for device in devices if device.offer)
-        rows = [
-            calls.DeviceRow(node=node.hex(), name=name, at=at, offer=offer.hex() or None, reused=uses[offer] > 1)
-            for at, node, name, offer in devices
-        ]
-        return {"devices": rows}
+        return {"sessions": [entry_json(entry, self._store.peek) for entry in entries if entry is not None]}
 
 
 def _started(opening: bytes) -> Millis | None:

@@ -12,7 +12,7 @@ That commit also queues the body for the catalog and updates the view (entry_vie
 are merged only when something changes.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
@@ -44,6 +44,9 @@ _ENTRIES_PER_TURN: Final = 256
 
 Change = Callable[[Index], Body | None]
 """An edit of the index: a call of one of its mutating methods."""
+EntryChanges = Sequence[tuple[IndexEntry | None, IndexEntry | None]]
+"""Entries before and after a change."""
+BeforeCommit = Callable[[EntryChanges], Awaitable[None]]
 
 
 class Annotations:
@@ -68,6 +71,8 @@ class Annotations:
         """An event that is set and replaced when a body is queued for the log."""
         self.on_spooled: Callable[[], None] = lambda: None
         """Called when bodies have been queued for the catalog."""
+        self.on_changed: Callable[[EntryChanges], None] = lambda _changes: None
+        """Called when changes have been committed."""
 
     # Queries
 
@@ -171,14 +176,30 @@ class Annotations:
             bodies = [body for change in changes if (body := change(index)) is not None]
             rows.extend(body_rows(bodies))
         if bodies:
-            self._wake_log()
+            self.wake_log()
         return bool(bodies)
 
-    def _wake_log(self) -> None:
+    async def republish(self) -> None:
+        """Queue the whole index under the newest key, for devices that lack one of the keys of its updates."""
+        async with self._lock, self._transaction() as (index, rows):
+            whole = index.whole(as_merged=True)
+            rows.extend(body_rows([whole]) if len(whole) <= FOLDED_BYTES else _rows(TABLE, split(whole)))
+            rows.extend(row for part in split(whole) if len(whole) > FOLDED_BYTES for row in spool_rows(part))
+        self.wake_log()
+
+    def wake_log(self) -> None:
+        """Tell the task that writes this device's log that there is something to write."""
         self.stirred.set()
         self.stirred = trio.Event()
 
-    async def merge(self, bodies: Iterable[bytes], *, with_parts: bool = False, from_page: bool = False) -> int:
+    async def merge(
+        self,
+        bodies: Iterable[bytes],
+        *,
+        with_parts: bool = False,
+        from_page: bool = False,
+        before_commit: BeforeCommit | None = None,
+    ) -> int:
         """Merge and durably store index updates from the owner's devices. Return the number of new ones.
 
         Bodies of other kinds, bodies of other owners and tampered bodies are ignored. Set `with_parts` if the bodies
@@ -193,11 +214,13 @@ class Annotations:
             words = [body for body in unseen if self.can_read(body) and not is_known(self._store, body)]
             if not words and not parts:
                 return 0
-            return await self._store_updates(words, parts, from_page=from_page)
+            return await self._store_updates(words, parts, before_commit, from_page=from_page)
 
-    async def _store_updates(self, updates: list[bytes], parts: list[bytes], *, from_page: bool) -> int:
+    async def _store_updates(
+        self, updates: list[bytes], parts: list[bytes], before_commit: BeforeCommit | None, *, from_page: bool
+    ) -> int:
         """Merge and commit unknown updates and parts of updates. Return the number that changed the index."""
-        async with self._transaction() as (index, rows):
+        async with self._transaction(before_commit) as (index, rows):
             new = [body for body in updates if not index.is_redundant(body) and try_merge(index, body)]
             added = set(new)
             rows.extend(_rows(TABLE, [*new, *parts]))
@@ -210,7 +233,7 @@ class Annotations:
         return len(new)
 
     @asynccontextmanager
-    async def _transaction(self) -> AsyncIterator[tuple[Index, list[Put]]]:
+    async def _transaction(self, before_commit: BeforeCommit | None = None) -> AsyncIterator[tuple[Index, list[Put]]]:
         """Yield the index and a list for new rows, then commit the rows with the changes to the view and the holds."""
         sizes = await self._ensure_view()
         index = await self._load_index()
@@ -220,7 +243,12 @@ class Annotations:
             yield index, rows
             if not rows:
                 return
-            view, holds, has_deletion = await self._derive_rows(index)
+            entries = await self._changed_entries(index)
+            view = await self._view_changes(entries)
+            holds = [row for old, new in entries for row in _hold_changes(old, new)]
+            has_deletion = any(new is not None and new.deletion is not None for _, new in entries)
+            if before_commit is not None:
+                await before_commit(entries)
             sizes = sizes | {body_name(row.value): len(row.value) for row in rows if row.table == TABLE}
             is_opaque = index.opaque_merges != opaque_merges or any(row.value.startswith(PART) for row in rows)
             if has_deletion or (is_opaque and self.has_deletions()):
@@ -232,23 +260,28 @@ class Annotations:
             self._index = self._sizes = None  # a cancelled commit may have been made
             raise
         self.on_spooled()
+        self.on_changed(entries)
         if holds:
             await self.hold()
         with suppress(NoSpaceError):  # the change is made, and the next one tries again
             await self._compact(index, sizes)
 
-    async def _derive_rows(self, index: Index) -> tuple[list[Put | Delete], list[Put | Delete], bool]:
-        """Return the changes to the view and to the holds, and whether a changed entry has a deletion."""
-        view, holds, has_deletion = list[Put | Delete](), list[Put | Delete](), False
+    async def _changed_entries(self, index: Index) -> EntryChanges:
+        """Return the entries that the transaction may have changed."""
+        entries = []
         for count, session in enumerate(index.take_changed(), 1):
-            old, new = self._read_entry(session), index.entry(session)
-            if old != new:
-                view += self._view.changes(old, new)
-            holds += _hold_changes(old, new)
-            has_deletion |= new is not None and new.deletion is not None
+            entries.append((self._read_entry(session), index.entry(session)))
             if count % _ENTRIES_PER_TURN == 0:
                 await trio.lowlevel.checkpoint()
-        return view, holds, has_deletion
+        return entries
+
+    async def _view_changes(self, entries: EntryChanges) -> list[Put | Delete]:
+        rows = list[Put | Delete]()
+        for count, (old, new) in enumerate(entries, 1):
+            rows += self._view.changes(old, new) if old != new else ()
+            if count % _ENTRIES_PER_TURN == 0:
+                await trio.lowlevel.checkpoint()
+        return rows
 
     async def _compact(self, index: Index, sizes: dict[bytes, int]) -> None:
         """Join the stored index updates when they are many; rarely for a large index, since each join rewrites it."""
@@ -300,7 +333,7 @@ class Annotations:
             await self._store.commit([*changes, Delete(CATALOG, ERASE_BODIES)])
             await self._ensure_view()
         self.on_spooled()
-        self._wake_log()
+        self.wake_log()
 
     async def without_erased(self, bodies: Sequence[bytes], is_cataloged: bool) -> list[bytes] | None:
         """Return the messages of an index log without the annotations of deleted sessions.

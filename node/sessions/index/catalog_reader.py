@@ -21,7 +21,7 @@ from node.overlay.replicas.inventory import Inventory
 from node.runtime.log import EventLog
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import pointer
-from node.sessions.index.annotations import Annotations
+from node.sessions.index.annotations import Annotations, BeforeCommit
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_format import (
     HOLDER_RECORD,
@@ -38,6 +38,7 @@ from node.sessions.index.index_log import IndexLog
 from node.sessions.replicas.restore import FetchTarget, ReplicaFetcher, ReplicaNotFoundError
 from node.store import Delete, Put, Store
 from node.store.index import KIND
+from node.store.index_entry import key_id
 from node.wallet.vault import Secrets
 
 SEALED_KINDS: Final = (pointer.KIND, KIND, HOLDER_RECORD)
@@ -133,27 +134,37 @@ class CatalogReader:
                     await self._catalog.store_page(page, rows)
         return len(self.wanted_pages())
 
-    async def read_device(self, author: NodeId) -> tuple[int, bool]:
+    async def read_device(self, author: NodeId, is_proven: bool, before_commit: BeforeCommit) -> tuple[int, bool]:
         """Merge the updates in another device's log and pages.
+
+        Unless the device has proved that it has the newest master key, only updates under that key count.
 
         Return how many were new, and whether all pages were read.
         """
+        newest = KIND + key_id(self._secrets.masters[-1])
+        takes_all = is_proven or len(self._secrets.masters) == 1
+        reading = newest + bytes([takes_all])  # a page is read again once more of it may count
+
+        async def merge(bodies: Sequence[bytes], *, with_parts: bool = False) -> int:
+            accepted = [body for body in bodies if takes_all or body.startswith(newest)]
+            return await self._annotations.merge(accepted, with_parts=with_parts, before_commit=before_commit)
+
         bodies = await self._index.bodies(author)
-        taken = await self._annotations.merge(bodies)
+        taken = await merge(bodies)
         is_complete = True
         pointers = [
             pointer for pointer in read_page_pointers(bodies, self._secrets).values() if pointer.owner == author
         ]
         replaced = {name for pointer in pointers for name in pointer.replaces}
         for one in pointers:
-            if one.name in replaced or self._store.peek(CATALOG, ("foreign", one.name)) is not None:
+            if one.name in replaced or self._store.peek(CATALOG, ("foreign", one.name)) == reading:
                 continue
             page = await self._fetch(author, one.order(), [*_holders(one), (author, 0)])
             if page is None:
                 is_complete = False
                 continue
-            taken += await self._annotations.merge(page.bodies, with_parts=True)
-            await self._store.commit([Put(CATALOG, ("foreign", one.name), b"")])
+            taken += await merge(page.bodies, with_parts=True)
+            await self._store.commit([Put(CATALOG, ("foreign", one.name), reading)])
         return taken, is_complete
 
     async def _fetch(self, owner: NodeId, order: Place, holders: Holders) -> IndexPage | None:

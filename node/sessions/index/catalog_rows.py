@@ -5,7 +5,9 @@ key                               value
 "known", key                      empty: the body is in the spool or in a page
 "page", name                      a page
 "info", name                      [size, roots, names of the pages that it replaces]
-"foreign", name                   empty: this page of another device of the owner has been read
+"foreign", name                   the key with which this page of another device of the owner has been read
+"device", node                    what is known of another device (node/sessions/devices/roster)
+"rescued", session, file          the master key of a file that was kept for a legal hold (node/sessions/devices/rescue)
 "unreadable", key                 a body that is sealed under a master key which the vault does not have
 "holders", session, key           a holder record of a session that was restored
 "unrestored", session, archive    the Placement of a metadata archive whose session is not on this disk
@@ -24,6 +26,9 @@ from node.store.reading import Reader
 
 CATALOG: Final = "catalog"
 OWED: Final = "owed"
+DEVICES_SPLIT: Final = "devices"
+LATE_HOLD: Final = "late-hold"
+"""The activities under which the problems of paired devices are reported (node/files/failures)."""
 ERASE_BODIES: Final[Key] = ("erasure", "bodies")
 """Present while stored bodies may have annotations of a deleted session."""
 WITHHELD: Final[Key] = ("erasure", "withheld")

@@ -1,14 +1,14 @@
 """The entries of the session index as sealed rows of its view (entry_view.py) and as JSON, without loading pycrdt."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, SessionId
 from node.sessions.calls import SessionAnnotations
 from node.sessions.index.entry_view import STAMP, VIEW, is_fresh, newest_first
-from node.sessions.records import RowSource
-from node.store import Delete, Put
+from node.sessions.records import RowSource, has_recording
+from node.store import Delete, Key, Put
 from node.store.index_entry import Bookmark, IndexEntry, ReleasedHold, Remark, key_id
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
@@ -85,8 +85,9 @@ def read_entries(
     return [entry for entry in entries if entry is not None]
 
 
-def entry_json(entry: IndexEntry) -> SessionAnnotations:
-    """Return a session's annotations for --json."""
+def entry_json(entry: IndexEntry, get: Callable[[str, Key], bytes | None]) -> SessionAnnotations:
+    """Return a session's annotations for --json. `get` reads a row of the store."""
+    where = entry.whereabouts
     return {
         "session": entry.session.hex(),
         "started": entry.started,
@@ -104,7 +105,11 @@ def entry_json(entry: IndexEntry) -> SessionAnnotations:
             for hold in entry.released_holds
         ],
         "legal_hold": entry.legal_hold,
+        "hold_state": entry.hold_state(has_recording=has_recording(get, entry.session)),
         "deleted": entry.deletion is not None,
+        "stored_on": None
+        if where is None
+        else {"node": where.node.hex(), "name": where.name, "length_ms": where.length_ms},
     }
 
 

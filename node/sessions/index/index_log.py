@@ -6,6 +6,7 @@ The first byte of a body gives its kind:
     02   an update of the session index (node/store/index)
     03   a snapshot: CBOR [body, …] of everything before it, with the index updates joined into one
     04   a page pointer (node/sessions/index/catalog_format)
+    07   a paired device's beacon (node/sessions/devices/beacon)
 
 A log of a new generation replaces the old one on every node. A node with no local copy of its log (a new data
 directory, or imported keys) therefore writes nothing until it has reconciled with some peers, and then starts with a

@@ -4,12 +4,13 @@
 
 The log has the newest bodies; older ones are in the device's catalog, to which the log points.
 
-Devices need not know each other: every log that this node stores is scanned, and bodies sealed under one of the owner's
-master keys are merged. No one else can create such a body, and replaying one has no effect. Bodies may arrive twice, in
-any order, and again after a crash. See docs/internals/architecture.md.
+Devices need not know each other: every log that this node stores is scanned for bodies sealed under the owner's master
+keys, and node/sessions/devices/roster decides whose are merged. No one else can create such a body, and replaying one
+has no effect. Bodies may arrive twice, in any order, and again after a crash. See docs/internals/architecture.md.
 """
 
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +25,8 @@ from node.overlay.feeds.logs import TABLE as LOGS
 from node.overlay.feeds.logs import Learned
 from node.runtime.calendar_waits import wait_period
 from node.runtime.log import EventLog
+from node.sessions.devices.beacon import Beacon
+from node.sessions.devices.exchange import DeviceExchange
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG, ERASE_LOG
@@ -50,6 +53,7 @@ class IndexSync:
         index: IndexLog,
         annotations: Annotations,
         reader: CatalogReader,
+        exchange: DeviceExchange,
         log: EventLog,
         root: Path,
     ) -> None:
@@ -58,6 +62,7 @@ class IndexSync:
         self._index = index
         self._annotations = annotations
         self._reader = reader
+        self._exchange = exchange
         self._log = log
         self._refusals = FailureStreak(root, "index-log")
         self._devices = set[NodeId]()
@@ -86,10 +91,14 @@ class IndexSync:
     async def _publish_edits(self) -> None:
         while True:
             stirred = self._annotations.stirred
+            beacon = self._exchange.next_beacon()  # its answers must not precede the edits that were made before it
             try:
                 while bodies := await self._annotations.pending_bodies(BATCH):
                     await self._index.append(*bodies)
                     await self._annotations.mark_logged(*bodies)
+                if beacon is not None:
+                    await self._index.append(self._exchange.seal(beacon))
+                    self._exchange.published = beacon
                 await self._erase_log()
                 await self._index.renew()
             except IndexLogWriteError as refusal:
@@ -114,12 +123,30 @@ class IndexSync:
             self._learned = trio.Event()
             authors, self._changed = self._changed, set()
             incomplete = set[NodeId]()
-            for author in sorted(authors):
-                came, is_complete = await self._reader.read_device(author)
-                if came:
-                    self._log.info("index.heard", device=author, bodies=came)
-                if not is_complete:
+            # First all beacons, because one of them may remove another device.
+            beacons = {
+                author: await self._exchange.observe(author, await self._index.bodies(author))
+                for author in sorted(authors)
+            }
+            for author, beacon in beacons.items():
+                if not await self._read_device(author, beacon):
                     incomplete.add(author)
+            await self._exchange.roster.report()
             self._changed |= incomplete
             await wait_period(pause_s if incomplete else float("inf"), unless=self._learned)
             pause_s = doubled(pause_s, RENEW_S) if incomplete else REFETCH_S
+
+    async def _read_device(self, author: NodeId, beacon: Beacon | None) -> bool:
+        """Merge what a device may change, and return whether all of it could be read."""
+        exchange = self._exchange
+        if not await exchange.roster.may_speak(author):
+            return True
+        came, is_complete = await self._reader.read_device(
+            author, exchange.roster.has_proved_key(author), partial(exchange.log_releases, author)
+        )
+        if came:
+            self._log.info("index.heard", device=author, bodies=came)
+            await exchange.observe(author, await self._index.bodies(author))  # it may have only now been listed
+        if beacon is not None:
+            exchange.converse(beacon, is_complete=is_complete)
+        return is_complete

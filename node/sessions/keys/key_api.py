@@ -19,6 +19,8 @@ from node.sessions.keys import key_calls
 from node.sessions.keys.key_export import check_export, export
 from node.sessions.keys.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
+from node.sessions.received.rows import RECEIVED, read_received
+from node.sessions.received.secret import received_secret
 from node.sessions.records import SessionRecords, load_one
 from node.store import Store
 from node.wallet.handover import passphrase_handover
@@ -164,6 +166,8 @@ class PlaybackKeyApi:
         session = _session_id(request.args["session"])
         if (row := await self._store.get("sessions", (session,))) is None:
             raise NotFoundError("this data directory has no such session", ErrorId.SESSION_NOT_FOUND)
+        if (received := read_received(await self._store.get(RECEIVED, (session,)))) is not None:
+            return {"secret": received_secret(self._secrets, session, received).hex()}
         opening = unpack(Opening, unpack(Signed, row).body)
         return {"secret": self._secrets.session_secret(opening.key_generation, session).hex()}
 

@@ -12,8 +12,9 @@ from typing import Annotated, ClassVar, Final
 
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
-from node.exits import UnavailableError
+from node.exits import CheckFailedError, UnavailableError
 from node.files.state_file import OnDamage, StateFile
+from node.sessions.received.secret import secret_of
 from node.sessions.records import SessionRecords
 from node.wallet.vault import Secrets
 from pipeline import durable
@@ -63,11 +64,14 @@ def check_exported_keys(
     newest: dict[int, tuple[SessionRecords, Chunk]] = {}
     for records in kept:
         session = records.opening.session
-        generation = records.opening.key_generation
+        generation = records.opening.key_generation if records.received is None else -1  # the identity opens it
         try:
             keys = _keys(exported, records)
         except UnavailableError:
             faults.append(f"session {session.hex()[:12]} was recorded under a newer key than the export holds")
+            continue
+        except CheckFailedError:
+            faults.append(f"session {session.hex()[:12]} was imported under another identity than the export holds")
             continue
         other = next((it for it in records.chunks if keys.chunk(it.stream, it.index).committed != it.commitment), None)
         if other is not None:
@@ -95,8 +99,7 @@ def derives_keys_of(secrets: Secrets, records: SessionRecords) -> bool:
 
 def _keys(secrets: Secrets, kept: SessionRecords) -> SessionKeys:
     opening = kept.opening
-    secret = secrets.session_secret(opening.key_generation, opening.session)
-    return SessionKeys(opening.network, opening.session, secret)
+    return SessionKeys(opening.network, opening.session, secret_of(secrets, kept))
 
 
 def _differences(exported: Secrets, held: Secrets) -> list[str]:

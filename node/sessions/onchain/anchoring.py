@@ -39,6 +39,7 @@ from node.sessions.calls import AnchorTransaction, ChainSession, ChainStorage, S
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.chunk_commitments import ChunkCommitter
 from node.sessions.onchain.former_rows import FORMER, evidence_key
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.replication import Replication
 from node.store import Key, Store
@@ -156,6 +157,8 @@ class SessionAnchorer:
     async def _find_unfinished(self) -> None:
         """Find the sessions that have calls still to be queued."""
         async for key, value in self._store.scan(summaries.TABLE):
+            if self._store.peek(RECEIVED, key[1:]) is not None:
+                continue
             of = summaries.read_row(key, value)
             if of is None or (of.network == self._network and not await self._is_settled(of)):
                 self._new.add(SessionId(bytes(key[1])))  # type: ignore[arg-type]

@@ -33,6 +33,7 @@ from node.network_spec.network_file import NetworkTerms
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.former_rows import FORMER, FormerRows, evidence_key
+from node.sessions.received.rows import FOREIGN_ANCHORS, RECEIVED
 from node.sessions.records import RowSource
 from node.store.chainrows import read_rows
 from pipeline.proofs.bundle import Fault, Verdict
@@ -106,6 +107,8 @@ def anchors_of(
     Unless `from_genesis` is set, a long proof starts at recent voters. `obstacle` is called if the anchors are not
     final yet, and returns the reason why waiting will not help, if there is one.
     """
+    if rows.get(RECEIVED, (session,)) is not None:
+        return b"".join(part for _, part in rows.scan(FOREIGN_ANCHORS, (session,))) or None, "none came with it"
     terms = terms_in(local.network_file)
     row = rows.get("sessions", (session,))
     recorded_in = None if row is None else unpack(Opening, unpack(Signed, row).body).network
@@ -165,9 +168,9 @@ def _saved_anchors(terms: NetworkTerms, session: SessionId, rows: RowSource, *, 
 
 
 def anchoring_network(local: LocalSessions, anchors: bytes, recorded_in: Network) -> NetworkTerms | None:
-    """Return the current or former network with which to verify some anchors. The default is the current one."""
+    """Return the known network with which to verify some anchors. The default is the current one."""
     current = terms_in(local.network_file)
-    if not (former := former_networks(local.former_networks)):
+    if not (former := former_networks(local.former_networks) + former_networks(local.source_networks)):
         return current
     from node.chain.evidence import is_from_network, read_evidence
 

@@ -209,6 +209,7 @@ class _Recording:
         chunks = local.open_chunks() if self.hosting and self.hosting.ignores_quota else local.open_chunks_with_quota()
         if shortage := check_space(chunks, source.total):
             self.observer.on_low_space(shortage)
+        local.links.note_recording(opening.session)
         folder = self.home.journals.ensure(opening.session)
         ledger: Ledger = HomeLedger(self.home, opening.session, notify=warn)
         if self.stamper is not None:

@@ -133,6 +133,8 @@ class Custodian:
         self._nursery: trio.Nursery | None = None
         self._writing = trio.CapacityLimiter(1)
         self._reading = trio.CapacityLimiter(2)
+        self.before_discard: Callable[[Discard], Awaitable[None]] | None = None
+        """Called while the replica is still there. If it raises NoSpaceError or OSError, the deletion waits."""
         host.on_fact(Fetch, self._fetch)
         host.on_fact(Serve, self._grant)
         host.on_fact(ReadSegments, lambda order: self._start(self._read, order))
@@ -292,8 +294,10 @@ class Custodian:
             # A failed transfer may have had the root of a replica that we have signed for.
             if self._inventory.get_evidence(order.root) is None:
                 try:
+                    if self.before_discard is not None:
+                        await self.before_discard(order)
                     await trio.to_thread.run_sync(self._files.discard, order.root)
-                except OSError:
+                except (NoSpaceError, OSError):
                     return False
         self._host.submit(Discarded(*order))
         return True

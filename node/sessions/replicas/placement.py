@@ -24,6 +24,7 @@ from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
 from node.overlay.replicas.custody_index import read_fields
 from node.sessions.calls import SessionRow
+from node.sessions.received.rows import RECEIVED
 from node.sessions.summaries import Summary
 from node.store import Key
 
@@ -87,13 +88,15 @@ def session_replication(
     copies: Callable[[Digest], int],
     here: Callable[[Digest], bool],
     wanted: int = REPLICAS,
+    *,
+    is_own: bool = True,
 ) -> SessionRow:
     """Return the replication status of a session, from the state of its chunks and its published metadata archive.
 
         here, missing   the number of chunks that are and are not stored locally
         replicated      the number of chunks with `wanted` replicas
         copies          the lowest replica count of any chunk, at most `wanted`
-        owed            the number of replicas still to be placed
+        owed            the number of replicas still to be placed, which only the recorder does
 
     A session counts as replicated only when its metadata archive is too.
     """
@@ -113,7 +116,7 @@ def session_replication(
         "replicated": held.count(wanted),
         "copies": least if held else 0,
         "copies_wanted": wanted,
-        "owed": len(held) * wanted - sum(held),
+        "owed": len(held) * wanted - sum(held) if is_own else 0,
         "filed": filed,
     }
 
@@ -129,4 +132,5 @@ def stored_replication(
 
     filed = get(DOSSIERS, (of.session,))
     dossier = None if filed is None else unpack(Placement, filed).chunk
-    return session_replication(of, dossier, copies, here, read_copies_wanted(get).copies)
+    wanted = read_copies_wanted(get).copies
+    return session_replication(of, dossier, copies, here, wanted, is_own=get(RECEIVED, (of.session,)) is None)

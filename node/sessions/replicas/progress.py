@@ -12,6 +12,7 @@ from node.sessions import summaries
 from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion
 from node.sessions.library import SessionLibrary
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import load_one, opened_at
 from node.sessions.replicas.placement import DOSSIERS, NEWEST, Placement, session_replication
 from node.store import Key, Store
@@ -89,7 +90,8 @@ class SessionProgress:
         deletion = await self._library.store.get(DELETIONS, (session,))
         dossier = None if filed is None else unpack(Placement, filed).chunk
         wanted = self._copies_wanted()
-        row = session_replication(of, dossier, self._copies, self._library.chunks.has, wanted)
+        is_own = await self._library.store.get(RECEIVED, (session,)) is None
+        row = session_replication(of, dossier, self._copies, self._library.chunks.has, wanted, is_own=is_own)
         return _CountedSession(
             adjust_for_deletion(row, None if deletion is None else read_deletion(deletion)), of.files
         )

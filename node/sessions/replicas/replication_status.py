@@ -24,6 +24,7 @@ from node.overlay.replicas.custody_index import read_fields
 from node.sessions import summaries
 from node.sessions.calls import ReplicationSummary
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import RowSource, load, newest
 from node.sessions.replicas.placement import DOSSIERS, STANDING, Placement, read_copies_wanted
 from node.store import Delete, Key, Put
@@ -106,7 +107,7 @@ def read_totals(reader: RowSource) -> ReplicationSummary:
     for summary in _changed(reader, totals.sessions):
         filed = reader.get(DOSSIERS, (summary.session,)) if has_custodies else None
         new = ReplicationTally(sessions=1)
-        if reader.get(DELETIONS, (summary.session,)) is None:
+        if all(reader.get(table, (summary.session,)) is None for table in (DELETIONS, RECEIVED)):
             new = standing_of(summary, None if filed is None else unpack(Placement, filed).chunk, copies, wanted)
         old = reader.get(STANDING, ("session", summary.started, summary.session)) if totals.sessions else None
         totals = totals.replacing(read_standing(old), new)

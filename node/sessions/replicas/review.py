@@ -31,6 +31,7 @@ from node.sessions.index.editions import editions_of
 from node.sessions.index.metadata_archive import files_of
 from node.sessions.index.pointer import write_pointer
 from node.sessions.library import SessionLibrary
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import load_one, opened_at
 from node.sessions.replicas import replication_status
 from node.sessions.replicas.placement import (
@@ -237,7 +238,7 @@ class SessionReview:
         self, started: Millis, session: SessionId, rows: list[Put | Delete], *, resume: bool
     ) -> replication_status.ReplicationTally:
         """Count one session, and add to `rows` its bodies that are missing from the catalog."""
-        if self._store.peek(DELETIONS, (session,)) is not None:
+        if any(self._store.peek(table, (session,)) is not None for table in (DELETIONS, RECEIVED)):
             return replication_status.ReplicationTally(sessions=1)
         summary = await self._summary(started, session)
         filed = self._store.peek(DOSSIERS, (session,))

@@ -11,6 +11,7 @@ from consensus.ids import SessionId
 from node.exits import CommandError, UsageError, explain_os_errors
 from node.home.data_directory import Home
 from node.runtime.nursery import bare_nursery
+from node.sessions.archive.links import ArchiveLinks
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.timestamps.files import TimestampFiles
@@ -61,6 +62,7 @@ async def request_timestamps(
     with explain_os_errors(f"{files.path} cannot be written"):
         if session is not None:
             files.mark_pending(session)
+            ArchiveLinks(home.archive).note_change(session)
         jobs = await trio.to_thread.run_sync(pending_jobs, home.records, files)
     async with open_command_tor(home, config) as tor, bare_nursery() as nursery:
         stamper = _new_stamper(home, tor)

@@ -242,7 +242,7 @@ async def _consent(
     with trio.move_on_after(DIALOG_S):
         async with bare_nursery() as nursery:
             nursery.start_soon(_refuse_when_ended, desktop, listed)
-            signature = await ask_consent(listed.node, stream, reader, of, desktop.signed)
+            signature = await ask_consent(listed.node, stream, reader, of, desktop.signed, desktop.archives)
             nursery.cancel_scope.cancel()
         return signature
     if not listed.signature:  # otherwise this connection is one that the guest has given up
@@ -304,7 +304,7 @@ async def _host(entrance: Entrance, guest: Guest, bundle: OwnerBundle) -> None:
                 await desktop.release()
 
 
-def recording_notice(of: Opening, policy: bytes) -> dict[str, object]:
+def recording_notice(of: Opening, policy: bytes, archives: Sequence[str] = ()) -> dict[str, object]:
     """Return the content of a TERMS message."""
     return {
         "session": of.session.hex(),
@@ -312,17 +312,23 @@ def recording_notice(of: Opening, policy: bytes) -> dict[str, object]:
         "policy": of.policy.hex(),
         "started": of.started,
         "signed": policy.hex(),
+        **({"archives": [*archives]} if archives else {}),
     }
 
 
 async def ask_consent(
-    node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, of: Opening, policy: bytes
+    node: NodeId,
+    stream: trio.abc.Stream,
+    reader: SharingMessageReader,
+    of: Opening,
+    policy: bytes,
+    archives: Sequence[str] = (),
 ) -> bytes:
     """Send the recording notice and the signed policy, and return the guest's signature.
 
     Raises GuestRefusedError or BadMessageError.
     """
-    fields = recording_notice(of, policy)
+    fields = recording_notice(of, policy, archives)
     await stream.send_all(SharingMessage(SharingMessageKind.TERMS, json.dumps(fields).encode()).pack())
     signature = await reader.expect(SharingMessageKind.CONSENT)
     if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):

@@ -46,6 +46,7 @@ from node.sharing.protocol import (
 from node.sharing.tunnels.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
 from node.sharing.view_receipts import ReceiptBudget
 from node.sharing.viewer_file import send_viewer
+from node.text.ordinary_text import clean_line
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
 from pipeline.proofs.policy import verify_policy
 
@@ -84,6 +85,7 @@ class TermsMessage(ConsentArguments):
 
     signed: NotRequired[str]
     """The signed policy, in hex."""
+    archives: NotRequired[list[str]]
 
 
 class WelcomeMessage(TypedDict):
@@ -345,8 +347,8 @@ class Visit:
                     raise CheckFailedError(
                         "this desktop asks for a signature for another session: ask its owner for a new invitation"
                     )
-                if any(bytes.fromhex(terms["policy"])) and terms["policy"] != self._agreed_policy:
-                    words, self.agreed = self._policy(terms), trio.Event()
+                if (words := self._conditions(terms)) and terms["policy"] != self._agreed_policy:
+                    self.agreed = trio.Event()
                     for line in ("This desktop has a policy:", *(f"  {sentence}" for sentence in words)):
                         self._print(line)
                     await self.consent(words, page)
@@ -434,6 +436,12 @@ class Visit:
     async def consent(self, words: Sequence[str], page: Page) -> None:
         """Ask the guest to accept the policy. `agreed` is set on acceptance."""
         await page.send_message(bytes((SharingMessageKind.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
+
+    def _conditions(self, terms: TermsMessage) -> list[str]:
+        """Return what the guest must agree to besides the recording itself: the policy, and who else gets a copy."""
+        policy = self._policy(terms) if any(bytes.fromhex(terms["policy"])) else ()
+        names = [clean_line(str(name)) for name in terms.get("archives", ())]
+        return [*policy, *(f"A copy of the recording goes to the archive “{name}”." for name in names)]
 
     def _policy(self, terms: TermsMessage) -> Sequence[str]:
         """Describe the policy for the guest. Raises CheckFailedError if it is not the one that the node would sign."""

@@ -67,6 +67,7 @@ class SharedDesktop:
         signed: bytes = b"",
         breach: Callable[[Wording, str], None] = lambda _reason, _detail: None,
         *,
+        archives: Sequence[str] = (),
         refusals: Mapping[Right, str] | None = None,
         resize: Callable[[int, int], None] | None = None,
         on_used_up: Callable[[Right], None] = lambda _right: None,
@@ -91,6 +92,8 @@ class SharedDesktop:
         """The connections of the guests who wait for the owner."""
         self.allowed = self.grants.allowed
         self.signed = signed
+        self.archives = archives
+        """The names of the archives that get the recording."""
         self.breach = breach
         self._front = ""
         self.broadcast = Broadcast(self.guests, pacing, fps, partial(self.recipients, GuestChannel.VIDEO))

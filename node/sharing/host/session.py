@@ -20,6 +20,7 @@ from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import TRANSFERS_ON_DESKTOP, Home, display, downloads
 from node.net.multiaddrs import encode_multiaddr
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
+from node.sessions.archive.links import ArchiveLinks
 from node.sessions.recording.recorder import Recorder
 from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.circuits.addresses import TemporaryAddresses
@@ -165,6 +166,7 @@ class SharingHost:
             context.request.policy or UNRESTRICTED,
             extract_policy(recorder.notes) or b"",
             recorder.breach,
+            archives=ArchiveLinks(context.home.archive).waiting_for(self._opening.session),
             refusals=devices.refusals,
             resize=context.display.resizer.request if context.display.resizer else None,
             on_used_up=lambda right: context.observer.say(f"`{right}` was allowed once, and has ended."),

@@ -135,7 +135,10 @@ class Gateway(CircuitGateway):
 
     def _unsigned_terms(self, key: NodeId) -> object:
         listed = self._desktop.guest_list.get(key)
-        return None if listed and listed.signature else recording_notice(self._desktop.opening, self._desktop.signed)
+        desktop = self._desktop
+        return (
+            None if listed and listed.signature else recording_notice(desktop.opening, desktop.signed, desktop.archives)
+        )
 
     async def _answer(self, connection: GatewayConnection, http: HttpConnection, request: HttpRequest) -> bool:
         """Answer one request, and return whether the connection can be reused."""

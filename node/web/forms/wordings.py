@@ -64,6 +64,17 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
     ErrorId.NAME_NOT_ONE_LINE: ("new_name name", _("Use one line of at most {count} characters.")),
     ErrorId.DATES_REVERSED: ("to", _("The end is before the start.")),
     # Sessions
+    ErrorId.SESSION_ELSEWHERE: ("", _("This session is on another of your devices. Open it there.")),
+    ErrorId.IMPORT_DAMAGED: ("", _("This file was changed or damaged, so nothing was imported. Ask for it again.")),
+    ErrorId.IMPORT_NOT_PLAYABLE: (
+        "",
+        _("This file has no whole recording that this computer can play. Ask for a playable export of the session."),
+    ),
+    ErrorId.IMPORT_CONFLICT: (
+        "",
+        _("The library has a different version of this session, so nothing was imported. Keep the file as evidence."),
+    ),
+    ErrorId.IMPORT_OWN: ("", _("This session was recorded on this computer, so it cannot be imported.")),
     ErrorId.SESSION_NOT_FOUND: (
         "",
         _("There is no such session. Check the link, or look for the session in the library."),

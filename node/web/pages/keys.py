@@ -14,6 +14,7 @@ from node.health import check_home as at_home
 from node.health.calls import STATUS
 from node.home.data_directory import Home
 from node.jobs.start_at_login import has_service, unlock_at_login
+from node.sessions.devices.client import devices_to_reconnect
 from node.sessions.keys.key_calls import (
     CHANGE_PASSPHRASE,
     DRILL_KEYS,
@@ -52,6 +53,7 @@ def keys(home: Home) -> dict[str, object]:
         "findings": [*at_home.vault(home), *at_home.check_restore_test(home)],
         "services": _services(home),
         "is_remembered": is_remembered(home),
+        "devices": devices_to_reconnect(home),
     }
 
 

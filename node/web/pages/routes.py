@@ -14,7 +14,17 @@ from node.web.pages import quit as quitting
 from node.web.payout_pages import earnings, governance, payout_requests, payout_stages, payouts
 from node.web.rendering import page
 from node.web.request_log import NOT_LOGGED
-from node.web.session_pages import chosen, deleting, excerpts, exporting, search, session, sessions, thumbnails
+from node.web.session_pages import (
+    chosen,
+    deleting,
+    excerpts,
+    exporting,
+    importing,
+    search,
+    session,
+    sessions,
+    thumbnails,
+)
 from node.web.settings import routes as settings
 from node.web.settings.restart import find_pending_settings
 
@@ -22,7 +32,7 @@ router: Final = APIRouter(dependencies=[Depends(find_pending_settings)])
 for _part in (
     *(overview, remote, jobs, deleting, exporting, names, keys, backups, payouts, policies, network),
     *(sessions, session, chosen, thumbnails, excerpts, access, payout_requests, payout_stages, log, search),
-    *(settings, quitting),
+    *(settings, importing, quitting),
 ):
     router.include_router(_part.router)
 PLAIN: Final = {

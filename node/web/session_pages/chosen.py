@@ -56,11 +56,13 @@ class ChosenSessions:
 
 
 async def _chosen(request: Request, ask: DaemonClientDep, wanted: str) -> ChosenSessions:
+    is_annotating = request.url.path.endswith(("/label", "/hold"))
+
     def read(home: Home) -> ChosenSessions:
         if len(names := wanted.split(",")) > CHOSEN_MAX:
             raise UsageError(f"at most {CHOSEN_MAX} sessions can be chosen at once")
         with open_for_reading(home.records) as reader:
-            ids = [*dict.fromkeys(resolve_session(reader, name).hex() for name in names)]
+            ids = [*dict.fromkeys(resolve_session(reader, name, elsewhere=is_annotating).hex() for name in names)]
         annotations = annotations_of(home.path, ids)
         titles = titles_of(request, {one: annotations[one]["label"] if one in annotations else "" for one in ids})
         held = [title for one, title in titles.items() if one in annotations and annotations[one]["holds"]]

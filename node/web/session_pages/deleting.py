@@ -33,14 +33,24 @@ router: Final = APIRouter(dependencies=[needs(Scope.OPERATE)])
 async def show_deletion_plan(request: Request, ask: DaemonClientDep, chosen: Chosen, back: str = "") -> Response:
     """Show what would be deleted, or why the sessions cannot be deleted."""
     size = obstacle = None
+    unheard, undelivered = list[str](), list[str]()
     try:
-        plans = (await ask(DELETION_PLAN, DeletionPlanArguments(sessions=chosen.ids)))["sessions"]
-        size = sum(plan["size"] for plan in plans)
+        planned = await ask(DELETION_PLAN, DeletionPlanArguments(sessions=chosen.ids))
+        size, unheard = sum(plan["size"] for plan in planned["sessions"]), planned.get("unheard", [])
+        undelivered = sorted({name for plan in planned["sessions"] for name in plan.get("undelivered", ())})
     except CommandError as error:
         obstacle = refusal_of(error)
     remains = await ask.run_in_thread(_find_remains, chosen.ids)
     return page(
-        request, "delete.html", chosen=chosen, size=size, obstacle=obstacle, remains=remains, back=own_page(back, "")
+        request,
+        "delete.html",
+        chosen=chosen,
+        size=size,
+        obstacle=obstacle,
+        remains=remains,
+        unheard=unheard,
+        undelivered=undelivered,
+        back=own_page(back, ""),
     )
 
 

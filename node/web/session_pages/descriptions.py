@@ -72,6 +72,7 @@ class Description:
     """Whether it waited for a first guest who never came, and so has no picture."""
     before_guest_ms: int = 0
     """The time that was recorded before the first guest was admitted."""
+    is_received: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,6 +162,7 @@ def _from_records(records: SessionRecords) -> Description:
         guests=tuple(map(DescribedGuest, keys)),
         length_ms=recorded_ms(opening, records.chunks, ended) if ended else 0,
         is_unvisited=manifest is not None and has_only_waited(manifest.gaps, records.chunks),
+        is_received=records.received is not None,
     )
 
 

@@ -13,7 +13,7 @@ from node.exits import UsageError
 from node.home.data_directory import Home
 from node.proofs.bundles import prepare_bundle
 from node.proofs.excerpt_clock import ClockSpanError, format_times_of_day
-from node.proofs.excerpt_export import build_excerpt
+from node.proofs.excerpt_export import build_excerpt, in_pieces
 from node.proofs.excerpt_plan import LIMIT_TEXTS
 from node.proofs.excerpt_selection import ChosenSpan, ExcerptSelection, parse_span, split_spans
 from node.sessions.export.coverage import format_spans
@@ -30,7 +30,7 @@ from node.web.forms.state import RefusedForm, refused_form
 from node.web.pages.i18n import translatable
 from node.web.playback.excerpt_preview import ExcerptPreview, build_preview
 from node.web.playback.recordings import Recordings, TileFeed
-from node.web.playback.routes import LOGS_VIEWING, PIECE_BYTES, First, marked_spans, movie_response
+from node.web.playback.routes import LOGS_VIEWING, First, marked_spans, movie_response
 from node.web.playback.timeline import HEIGHT, WIDTH
 from node.web.playback.trail import TrailFilter
 from node.web.proofs import bundle_warnings
@@ -172,7 +172,7 @@ async def export_excerpt(request: Request, ask: DaemonClientDep, session: str, s
     async with request.app.state.exporting:
         excerpt = await ask.run_in_thread(_build, preview, phrase)
     add_log_details(request, disclosed=format_spans(preview.plan.disclosed[Stream.VIDEO]))
-    parts = (bytes(excerpt[start : start + PIECE_BYTES]) for start in range(0, len(excerpt), PIECE_BYTES))
+    parts = in_pieces(excerpt)
     stem = export_name(preview.recording.opening.started, localizer_of(request).gettext("Excerpt"))
     if not sent["exhibit"]:
         return download(request, [auditor_file(stem, parts, len(excerpt))], Scope.WATCH)

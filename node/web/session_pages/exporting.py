@@ -10,8 +10,12 @@ from fastapi.responses import Response
 
 from consensus.ids import SessionId
 from node.control.client import ask as ask_daemon
+from node.exits import UsageError
 from node.home.data_directory import Home
 from node.proofs.bundles import PreparedBundle, prepare_bundle
+from node.proofs.excerpt_export import build_excerpt, in_pieces
+from node.proofs.excerpt_plan import LIMIT_TEXTS, plan_excerpt
+from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.exhibits import prepare_exhibit, stream_exhibit
 from node.proofs.free_text import free_text_in
 from node.sessions.calls import BOOKMARKS, SessionArguments
@@ -21,7 +25,7 @@ from node.sessions.export.proof_page import fits_in_page, stream_page_with, stre
 from node.sessions.keys.key_calls import HAND_OVER, HandOverArguments
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading, records_of
-from node.wallet.passphrases import validate_new_passphrase
+from node.wallet.passphrases import refuse_vault_passphrase, validate_new_passphrase
 from node.web.accounts import Scope
 from node.web.auth import (
     Form,
@@ -101,7 +105,13 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, chosen: C
     if sent["exhibit"]:
         add_log_details(request, what="exhibit")
     build = partial(_exhibit_file, request) if sent["exhibit"] else _playable_file
-    files = [await ask.run_in_thread(build, title, phrase, bool(sent["remarks"])) for title in chosen.titles]
+    files = list[_File]()
+    for title in chosen.titles:
+        if title.description.is_received:
+            async with request.app.state.exporting:
+                files.append(await ask.run_in_thread(_received_file, request, title, phrase))
+        else:
+            files.append(await ask.run_in_thread(build, title, phrase, bool(sent["remarks"])))
     return download(request, files, Scope.WATCH)
 
 
@@ -130,6 +140,25 @@ def _exhibit_file(request: Request, home: Home, title: SessionTitle, phrase: str
     prepared = prepare_bundle(home, title.session, with_chunks=True)
     secret = session_secret(home, prepared.session)
     return exhibit_file(request, _stem(title, with_title=with_title), prepared, secret, prepared.parts(handover))
+
+
+def _received_file(home: Home, request: Request, title: SessionTitle, phrase: str) -> _File:
+    """Return an excerpt of all of another node's session. Only its recorder could sign the key in a bundle."""
+    refuse_vault_passphrase(home, phrase.encode())
+    prepared = prepare_bundle(home, title.session)
+    assert prepared.records.manifest is not None
+    recording = request.app.state.recordings.open(title.session).recording
+    plan = plan_excerpt(recording, prepared.records.manifest, ExcerptSelection())
+    if plan.limits:
+        raise UsageError(
+            f"an export of this session has limits ({' '.join(LIMIT_TEXTS[limit] for limit in plan.limits)}): "
+            "mark an excerpt in the player, whose preview lets you accept them"
+        )
+    excerpt = build_excerpt(prepared, recording, plan, phrase=phrase.encode(), directory=home.path)
+    stem = _stem(title, with_title=bool(request.state.fields["remarks"]))
+    if request.state.fields["exhibit"]:
+        return exhibit_file(request, stem, prepared, plan.content, in_pieces(excerpt))
+    return auditor_file(stem, in_pieces(excerpt), len(excerpt))
 
 
 def _handover(home: Home, title: SessionTitle, phrase: str) -> bytes:

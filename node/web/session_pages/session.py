@@ -9,13 +9,15 @@ from consensus.ids import Digest
 from node.control.client import ask
 from node.exits import CommandError
 from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
+from node.sessions.archive.links import ArchiveLinks
 from node.sessions.calls import ANCHORS, AnchorsArguments
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.export.file_names import export_name
 from node.sessions.index.lookup_client import annotations_of
-from node.sessions.listing import recorder_of
+from node.sessions.listing import received_json, recorder_of
 from node.sessions.onchain.former_rows import anchoring_networks
 from node.sessions.protection import KnownBackups
 from node.sessions.read_home import open_for_reading, records_of, resolve_session
@@ -78,6 +80,8 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
             "recorder": recorder_of(home.journals, name),
             "former_networks": former.get(name),
         },
+        "received": received_json(kept.received, PeerNames(home.names)),
+        "archives": ArchiveLinks(home.archive).possible_holders([opening.session]),
         "opening": opening,
         "manifest": manifest,
         "chunks": chunks,
@@ -98,6 +102,8 @@ async def show_session(
     request: Request, ask: DaemonClientDep, wanted: str, events: Filter, first: First = None, t: Second = 0
 ) -> Response:
     """Show a session, with its player if the visitor may watch it and it can be played."""
+    if (elsewhere := await ask.run_in_thread(_elsewhere_values, request, wanted)) is not None:
+        return page(request, "session_elsewhere.html", elsewhere)
     values = await ask.run_in_thread(_page_values, request, wanted)
     name = values["row"]["session"]
     if Scope.WATCH in request.state.visitor.scopes and not values["deletion"]:
@@ -123,6 +129,17 @@ def _page_values(home: Home, request: Request, wanted: str) -> dict[str, Any]:
     name = values["row"]["session"]
     title = titles_of(request, {name: values["annotations"]["label"]})[name]
     return values | {"named": title, "frame_name": export_name(values["opening"].started), "unplayable": None}
+
+
+def _elsewhere_values(home: Home, request: Request, wanted: str) -> dict[str, Any] | None:
+    """Return what the session index says about a session on another device, or None if the session is here."""
+    with open_for_reading(home.records) as reader:
+        session = resolve_session(reader, wanted, elsewhere=True)
+        if reader.get("sessions", (session,)) is not None:
+            return None
+    name = session.hex()
+    annotations = annotations_of(home.path, [name])[name]
+    return {"annotations": annotations, "named": titles_of(request, {name: annotations["label"]})[name]}
 
 
 def _copies(reader: Reader, file: Digest) -> int:

@@ -7,6 +7,7 @@ from fastapi import APIRouter
 from node.web.settings import (
     accounts,
     alerts,
+    archive,
     backups,
     connection,
     network,
@@ -19,5 +20,18 @@ from node.web.settings import (
 )
 
 router: Final = APIRouter()
-for _part in (sections, restart, backups, restore, alerts, connection, accounts, own_account, tokens, network, owners):
+for _part in (
+    sections,
+    restart,
+    backups,
+    restore,
+    alerts,
+    connection,
+    accounts,
+    own_account,
+    tokens,
+    network,
+    owners,
+    archive,
+):
     router.include_router(_part.router)

@@ -40,6 +40,7 @@ interface Terms {
   policy: string
   started: number
   signed: string
+  archives?: string[]
 }
 
 function stop(reason: string, title: string, button = ""): void {
@@ -199,6 +200,7 @@ export class LinkRoute implements Route {
     } catch {
       throw new Error(`this desktop's policy is not signed by its owner or does not match the session: ${NEW_LINK}`)
     }
+    for (const name of terms.archives ?? []) policy.push(`A copy of the recording goes to the archive “${name}”.`)
     const onAgree = (name: string): void => {
       this.identity.name = this.link.device?.name ?? name
       this.noteActivity()

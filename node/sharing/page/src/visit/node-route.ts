@@ -9,7 +9,7 @@ import { type Outcome, on, update } from "./state.ts"
 const RETRY_MAX_MS = 1000
 /** What follows a frame's number, so that the node knows which receipt it may sign. */
 const SUFFIXES: Record<Outcome, number[]> = { shown: [], unseen: [0], received: [1] }
-const TERMS = "This session is recorded, and its owner has signed this policy. If you agree, your node signs it too."
+const TERMS = "This session is recorded on these terms. If you agree, your node signs the recording notice."
 
 /** Create the route, and handle the messages that only the node sends. */
 export function nodeRoute(): Route {

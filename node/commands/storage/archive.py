@@ -1,0 +1,257 @@
+"""The `archive` commands: deliver recordings to an archive, and collect those of workstations."""
+
+import argparse
+from collections.abc import Iterator
+from functools import partial
+from typing import TYPE_CHECKING
+
+from node.commands.confirming import add_yes
+from node.commands.library.bundle_files import progress_lines
+from node.commands.options import SESSION_HELP, CommandParser, logged, not_logged
+from node.exits import DONE, NO, UsageError
+from node.home.data_directory import Home
+from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
+from node.sessions.archive.status import CounterpartStatus, archive_status
+from node.sessions.local_fallback import NodeCaller
+from node.text import value_parsers
+from node.text.console import Console, format_count, format_time, size
+from node.upkeep.hosting import is_hosted
+from node.wallet.passphrases import public_node_id
+from pipeline.proofs.fingerprint import fingerprint
+
+if TYPE_CHECKING:  # the actions are too slow to import for `--help`
+    from node.sessions.archive.rounds import RoundResult
+
+
+def _own_key(args: argparse.Namespace, home: Home) -> str:
+    return (public_node_id(home) or NodeCaller(home, args.passphrase_file).unlock().identity.public).hex()
+
+
+def status(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Show this node's key, its archives and its sources."""
+    state, key = archive_status(home), _own_key(args, home)
+    console.say(f"This node's key  {key}")
+    for row in state["archives"]:
+        counts = f"{row['sessions']} delivered, {row['waiting']} waiting"
+        console.say(f"Archive {row['name']}: {counts}", *_details(row))
+    for row in state["sources"]:
+        counts = f"{format_count(row['sessions'], 'recording')}, {size(row['bytes'] or 0)} of {size(row['limit'])}"
+        console.say(f"Source {row['name']}: {counts}", *_details(row))
+    if state["archives"] or state["sources"]:
+        _warn_if_not_running(home, console)
+    else:
+        console.say("It delivers to no archive, and collects from no workstation: see `lucid-node archive --help`.")
+    console.result({"key": key, **state})
+    return DONE
+
+
+def _details(row: CounterpartStatus) -> Iterator[str]:
+    heard = f"last heard at {format_time(row['heard'])}" if row["heard"] else "not heard from yet"
+    yield f"  through {row['location']}, {heard}"
+    if row["problem"]:
+        yield f"  PROBLEM  {row['problem']}"
+    if row["their_problem"]:
+        yield f"  it says  {row['their_problem']}"
+
+
+def _warn_if_not_running(home: Home, console: Console) -> None:
+    if not is_hosted(home):
+        console.warn("recordings travel by themselves only while Lucid runs here: start it with `lucid-node open`")
+
+
+def _add(args: argparse.Namespace, home: Home, side: Side, console: Console) -> Counterpart:
+    from node.sessions.archive.manage import LinkRequest, add_link
+
+    request = LinkRequest(
+        args.key, args.name, args.location, args.limit, args.keys_file or "", b"", args.region, args.addressing
+    )
+    link = add_link(home, side, request)
+    console.result({"name": link.name, "key": link.key, "location": link.location, "limit": link.limit})
+    return link
+
+
+def add(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Deliver new recordings to an archive."""
+    args.name = args.name or (
+        ArchiveLinks(home.archive).name(args.key) if args.key in ArchiveLinks(home.archive).keys("to") else "archive"
+    )
+    link = _add(args, home, "to", console)
+    console.say(f"New recordings go to {link.name}, which can watch them. Guests are told its name.")
+    console.say(f"  its fingerprint  {fingerprint(bytes.fromhex(link.key))}")
+    console.say(f"On the archive, run `lucid-node archive accept NAME {_own_key(args, home)} --from PLACE`.")
+    console.say("Earlier recordings stay here, unless you run `lucid-node archive send --all`.")
+    _warn_if_not_running(home, console)
+    return DONE
+
+
+def accept(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Collect the recordings of a workstation."""
+    link = _add(args, home, "from", console)
+    console.say(f"The recordings of {link.name} are added to this library, up to {size(link.limit)}.")
+    console.say(f"  its fingerprint  {fingerprint(bytes.fromhex(link.key))}")
+    _warn_if_not_running(home, console)
+    return DONE
+
+
+def send(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Queue earlier sessions if any are named, and deliver now. Exit with 1 if something cannot be delivered."""
+    from node.sessions.archive.manage import earlier_sessions, find_link, queue_sessions
+    from node.sessions.archive.sending import deliver
+
+    home.check()
+    links = ArchiveLinks(home.archive)
+    keys = [key for key in links.keys("to") if args.archive is None or find_link(home, args.archive) == ("to", key)]
+    if not keys:
+        raise UsageError("there is no such archive: add one with `lucid-node archive add KEY --to PLACE`")
+    if args.all and args.session:
+        raise UsageError("name either the sessions or --all")
+    for key in keys if args.all or args.session else ():
+        chosen = earlier_sessions(home, key, args.session or None)
+        question = (
+            f"Send {format_count(len(chosen), 'recording')} to {links.name(key)}? Their guests may not have been told."
+        )
+        if chosen and not console.confirm(question, "nothing was sent", yes=args.yes):
+            return NO
+        queue_sessions(home, key, chosen)
+        console.log_sessions(session.hex() for session in chosen)
+    with progress_lines(console) as progress:
+        results = deliver(NodeCaller(home, args.passphrase_file), progress=partial(progress, "sent"))
+    return _print_round(results, console, "delivered", "waiting for its receipt")
+
+
+def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Collect now. Exit with 1 if something cannot be collected."""
+    from node.sessions.archive import collecting
+
+    home.check()
+    if not ArchiveLinks(home.archive).keys("from"):
+        raise UsageError("there is no source: add one with `lucid-node archive accept NAME KEY --from PLACE`")
+    with progress_lines(console) as progress:
+        results = collecting.collect(NodeCaller(home, args.passphrase_file), progress=partial(progress, "collected"))
+    return _print_round(results, console, "added", "incomplete")
+
+
+def _print_round(results: "list[RoundResult]", console: Console, done: str, waiting: str) -> int:
+    for result in results:
+        rest = f", {result.waiting} {waiting}" if result.waiting else ""
+        console.say(f"{result.name}: {format_count(len(result.done), 'recording')} {done}{rest}.")
+        if result.problem:
+            console.warn(f"{result.name}: {result.problem}")
+    console.result({"rounds": [result._asdict() for result in results]})
+    return NO if any(result.problem for result in results) else DONE
+
+
+def remove(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Stop delivering to an archive, or collecting from a source."""
+    from node.sessions.archive.manage import find_link, remove_link
+
+    side, key = find_link(home, args.name)
+    if side == "to" and (owed := len(ArchiveLinks(home.archive).sessions("owed", key))):
+        waiting = format_count(owed, "undelivered recording")
+        question = f"Remove the archive, although retention may then delete {waiting}?"
+        if not console.confirm(question, "nothing was changed", yes=args.yes):
+            return NO
+    obstacle = remove_link(home, side, key)
+    console.say(f"Removed {args.name}. The recordings that were delivered stay in the archive.")
+    if obstacle:
+        console.warn(f"this node's encrypted files may still be in the drop: {obstacle}")
+    console.result({"key": key, "drop_cleared": not obstacle})
+    return DONE
+
+
+def define_archive(parser: CommandParser) -> None:
+    """Define `lucid-node archive`."""
+    parser.add_command("status", "show this node's key, its archives and its sources", _define_status)
+    parser.add_command("add", "on a workstation: deliver new recordings to an archive", _define_add)
+    parser.add_command("accept", "on the archive: collect the recordings of a workstation", _define_accept)
+    parser.add_command("send", "deliver now, and on request also earlier recordings", _define_send)
+    parser.add_command("collect", "collect now", _define_collect)
+    parser.add_command("remove", "stop delivering to an archive, or collecting from a workstation", _define_remove)
+
+
+def _define_status(parser: CommandParser) -> None:
+    parser.describe(
+        not_logged(status), "The other machine needs the key that this shows.", examples=["lucid-node archive status"]
+    )
+
+
+def _add_place(parser: CommandParser, option: str, limit: str) -> None:
+    parser.add_argument(
+        "key", metavar="KEY", type=value_parsers.key, help="the key that `lucid-node archive status` shows there"
+    )
+    parser.add_argument(
+        option,
+        dest="location",
+        metavar="PLACE",
+        required=True,
+        help="a directory or an S3 bucket's URL that both machines can read and write",
+    )
+    parser.add_argument("--limit", metavar="SIZE", type=_gigabytes, help=limit)
+    parser.add_argument("--keys-file", metavar="FILE", help="the file with the bucket's access key and secret key")
+    parser.add_argument(
+        "--region", metavar="NAME", default="", help="the bucket's region (default: from the URL or the server)"
+    )
+    parser.add_argument(
+        "--addressing",
+        choices=("auto", "path", "virtual"),
+        default="auto",
+        help="virtual sends requests to BUCKET.HOST, path to HOST/BUCKET (default: auto)",
+    )
+
+
+def _gigabytes(text: str) -> int:
+    return value_parsers.size(text, "gb")
+
+
+def _define_add(parser: CommandParser) -> None:
+    parser.describe(
+        logged(add),
+        "Every new recording is encrypted for the archive, and put into a place that both machines can reach. "
+        "Retention keeps a recording until the archive has confirmed it. Run it again to change the settings.",
+        examples=['lucid-node archive add KEY --to /mnt/drop --name "Compliance office"'],
+    )
+    _add_place(parser, "--to", "how much this node may have there at once (default: 20 GB)")
+    parser.add_argument("--name", metavar="NAME", help="the name that guests are told (default: archive)")
+
+
+def _define_accept(parser: CommandParser) -> None:
+    parser.describe(
+        logged(accept),
+        "Verifies the workstation's recordings, and adds them to this library. Run it again to change the settings.",
+        examples=["lucid-node archive accept ann KEY --from /mnt/drop"],
+    )
+    parser.add_argument("name", metavar="NAME", help="the name that the library shows for the workstation")
+    _add_place(parser, "--from", "how much of this library its recordings may use (default: 200 GB)")
+
+
+def _define_send(parser: CommandParser) -> None:
+    parser.describe(
+        logged(send),
+        "A running node does this by itself for new recordings. A recording counts as delivered once a later round "
+        "finds the archive's receipt. Exits with 1 if something cannot be sent.",
+        examples=["lucid-node archive send", "lucid-node archive send --all"],
+    )
+    parser.add_argument("session", metavar="SESSION", nargs="*", help=SESSION_HELP)
+    parser.add_argument("--all", action="store_true", help="also send all recordings from before the archive was added")
+    parser.add_argument(
+        "--archive", metavar="NAME", help="the archive that gets the earlier recordings (default: each)"
+    )
+    add_yes(parser)
+
+
+def _define_collect(parser: CommandParser) -> None:
+    parser.describe(
+        logged(collect),
+        "A running node does this every five minutes. Exits with 1 if something is refused or incomplete.",
+        examples=["lucid-node archive collect"],
+    )
+
+
+def _define_remove(parser: CommandParser) -> None:
+    parser.describe(
+        logged(remove),
+        "Delivered recordings stay in the archive. On a workstation, retention no longer waits for it.",
+        examples=["lucid-node archive remove ann"],
+    )
+    parser.add_argument("name", metavar="NAME", help="its name or key, as `lucid-node archive status` shows them")
+    add_yes(parser)

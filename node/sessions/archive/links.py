@@ -1,0 +1,214 @@
+"""A node's archives and sources, and which sessions it owes them. Plain files, so a recorder needs no daemon.
+
+    archive/to/KEY                  an archive that this node delivers to (Counterpart)
+    archive/former/KEY              one that was removed, but may still have sessions
+    archive/from/KEY                a workstation that this node collects from (Counterpart)
+    archive/owed/KEY/SESSION        empty: the archive has not confirmed this recording
+    archive/changed/KEY/SESSION     empty: the session may have new anchors, timestamps or a deletion
+    archive/delivered/KEY/SESSION   the digest of the proofs that the archive has confirmed
+    archive/rounds/SIDE-KEY         how the last round ended (Round)
+    archive/keys/SIDE-KEY           a bucket's credentials that were entered in the web UI
+
+A round reads only "owed" and "changed", so its cost does not grow with the history.
+"""
+
+import json
+import os
+import re
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Final, Literal, TypeVar
+
+from consensus.ids import SessionId
+from node.exits import explain_os_errors
+from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from pipeline import durable
+
+Side = Literal["to", "from"]
+Queue = Literal["owed", "changed", "delivered"]
+_ID: Final = re.compile("[0-9a-f]{64}")
+
+
+@dataclass(frozen=True, slots=True)
+class Counterpart:
+    """The other end of a delivery, and the drop between the two."""
+
+    key: str
+    """Its public key in hex."""
+    name: str
+    location: str
+    """The drop: a directory, or a bucket's URL."""
+    limit: int
+    """In bytes: of the drop for an archive, and of its sessions in this library for a source."""
+    since: int
+    keys_file: str = ""
+    region: str = ""
+    addressing: str = "auto"
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """How the last round with one link ended. A time of 0 means never."""
+
+    problem: str = ""
+    problem_since: int = 0
+    heard: int = 0
+    """When this node last saw something new from the other end."""
+    their_report: int = 0
+    """The time that the other end's newest report states."""
+    their_problem: str = ""
+    prefix: str = ""
+    """Where this node writes in the drop, so that its removal needs no keys."""
+    scanned: str = ""
+    """The network and the installation for which all sessions were last compared with the queues."""
+
+
+_Record = TypeVar("_Record", Counterpart, Round)
+
+
+def _parse(kind: type[_Record], data: bytes) -> _Record:
+    fields = json.loads(data)
+    if any(type(value) is not kind.__annotations__[name] for name, value in fields.items()):
+        raise ValueError("a field has the wrong type")
+    return kind(**fields)
+
+
+ARCHIVE: Final = StateFile(
+    "archive/to/*",
+    lambda data: _parse(Counterpart, data),
+    OnDamage.REFUSE,
+    "nothing is delivered",
+    "run `lucid-node archive add KEY --to PLACE` again, with the file's name as the key",
+)
+SOURCE: Final = replace(
+    ARCHIVE,
+    pattern="archive/from/*",
+    effect="nothing is collected",
+    remedy="run `lucid-node archive accept NAME KEY --from PLACE` again, with the file's name as the key",
+)
+ROUND: Final = StateFile(
+    "archive/rounds/*", lambda data: _parse(Round, data), OnDamage.REBUILD, "an alert may come late"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveLinks:
+    """The directory of a node's deliveries, which may not exist. Its methods block, and may raise OSError."""
+
+    path: Path
+
+    def keys(self, side: Side | Literal["former"]) -> list[str]:
+        """Return the keys of the archives or the sources, even if their files are damaged. Raises UnavailableError."""
+        return _ids_in(self.path / side)
+
+    def load(self, side: Side, key: str) -> Counterpart:
+        """Return a link. Raises DamagedFileError."""
+        file = self.path / side / key
+        link = (ARCHIVE if side == "to" else SOURCE).read(file)
+        if link is None or link.key != key:
+            raise DamagedFileError(f"{file} is missing or belongs to another key: remove it, and add that node again")
+        return link
+
+    def readable(self, side: Side) -> list[Counterpart]:
+        """Return the links by name, without the damaged ones, which `doctor` reports."""
+        links = []
+        for key in self.keys(side):
+            with suppress(DamagedFileError):
+                links.append(self.load(side, key))
+        return sorted(links, key=lambda link: link.name.casefold())
+
+    def all(self) -> list[Counterpart]:
+        """Return the readable links of both sides."""
+        return [*self.readable("to"), *self.readable("from")]
+
+    def save(self, side: Side, link: Counterpart) -> None:
+        """Add or change a link."""
+        _write(self.path / side / link.key, json.dumps(asdict(link), indent=2).encode())
+
+    def name(self, key: str) -> str:
+        """Return the name of a present or former archive, or else the start of its key."""
+        for folder in ("to", "former"):
+            with suppress(DamagedFileError):
+                if (link := ARCHIVE.read(self.path / folder / key)) is not None:
+                    return link.name
+        return key[:12]
+
+    def keys_file(self, side: Side, key: str) -> Path:
+        """Return where the web UI stores the credentials of a link's bucket."""
+        return self.path / "keys" / f"{side}-{key}"
+
+    def last_round(self, side: Side, key: str) -> Round:
+        """Return how the last round with a link ended."""
+        return ROUND.read(self.round_file(side, key)) or Round()
+
+    def round_file(self, side: Side, key: str) -> Path:
+        """Return the file of `last_round`."""
+        return self.path / "rounds" / f"{side}-{key}"
+
+    def save_round(self, side: Side, key: str, ended: Round, now: int) -> None:
+        """Store how a round ended, and since when it has had a problem."""
+        last = self.last_round(side, key)
+        ended = replace(ended, problem_since=min(last.problem_since or now, now) if ended.problem else 0)
+        if ended != last:
+            _write(self.round_file(side, key), json.dumps(asdict(ended)).encode())
+
+    def marker(self, queue: Queue, key: str, session: SessionId) -> Path:
+        """Return the file that puts a session into one of an archive's queues."""
+        return self.path / queue / key / session.hex()
+
+    def sessions(self, queue: Queue, key: str) -> list[SessionId]:
+        """Return the sessions in a queue. Raises UnavailableError."""
+        return [SessionId(bytes.fromhex(name)) for name in _ids_in(self.path / queue / key)]
+
+    def mark(self, queue: Queue, key: str, session: SessionId, content: bytes = b"") -> None:
+        """Put a session into a queue durably."""
+        file = self.marker(queue, key, session)
+        if content:
+            _write(file, content)
+        else:
+            durable.make_directory(file.parent)
+            durable.touch(file)
+
+    def note_recording(self, session: SessionId) -> None:
+        """Owe a session that is about to be recorded to every archive."""
+        for key in self.keys("to"):
+            self.mark("owed", key, session)
+
+    def note_change(self, session: SessionId) -> None:
+        """Have the archives of a session told of its new proofs, or of its deletion."""
+        for key in self.keys("to"):
+            if self.marker("delivered", key, session).exists():
+                self.mark("changed", key, session)
+
+    def undelivered(self) -> set[SessionId]:
+        """Return the sessions that an archive is waiting for, and that retention must therefore keep."""
+        return {session for key in self.keys("to") for session in self.sessions("owed", key)}
+
+    def waiting_for(self, session: SessionId) -> list[str]:
+        """Return the names of the archives that are waiting for a session."""
+        return [self.name(key) for key in self.keys("to") if self.marker("owed", key, session).exists()]
+
+    def possible_holders(self, sessions: Collection[SessionId]) -> dict[str, bool]:
+        """Return the names of the archives that may have one of the sessions, and whether they have confirmed one."""
+        holders = {}
+        for key in (*self.keys("former"), *self.keys("to")):
+            for queue in ("owed", "delivered"):
+                if any(self.marker(queue, key, session).exists() for session in sessions):
+                    holders[self.name(key)] = queue == "delivered"
+        return holders
+
+
+def _ids_in(folder: Path) -> list[str]:
+    with explain_os_errors(f"{folder} cannot be read"), suppress(FileNotFoundError):
+        return sorted(filter(_ID.fullmatch, os.listdir(folder)))
+    return []
+
+
+def _write(file: Path, data: bytes) -> None:
+    durable.make_directory(file.parent)
+    try:
+        durable.create(file, data)  # unlike `replace`, this does not read the whole directory
+    except FileExistsError:
+        durable.replace(file, data)

@@ -1,0 +1,189 @@
+"""The actions that add and remove archives and sources, and that queue earlier sessions."""
+
+import os
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from consensus.ids import SessionId
+from node.control.client import memory_file
+from node.exits import CommandError, ErrorId, NotFoundError, UnavailableError, UsageError, explain_os_errors
+from node.files.file_lock import file_lock
+from node.home.data_directory import Home
+from node.home.layout import remove_tree
+from node.home.peer_names import PeerNames
+from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.archive.drop import open_store
+from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
+from node.sessions.read_home import open_for_reading, resolve_session
+from node.sessions.received.rows import RECEIVED
+from node.sessions.records import has_recording, sessions
+from node.text.ordinary_text import fold_text, is_ordinary_line, normalise_text
+from node.text.value_parsers import NAME_CHARACTERS_MAX
+from node.wallet.handover import to_identity
+from node.wallet.passphrases import public_node_id
+from pipeline import durable
+from pipeline.clock import wall_ms
+
+DROP_BYTES: Final = 20 * 10**9
+"""The default limit of what a workstation has in the drop at once."""
+SOURCE_BYTES: Final = 200 * 10**9
+"""The default limit of one source's sessions in the archive."""
+
+
+@dataclass(frozen=True, slots=True)
+class LinkRequest:
+    """An archive or a source to add. For a known key, it replaces the former settings."""
+
+    key: str
+    name: str
+    location: str
+    limit: int | None = None
+    keys_file: str = ""
+    credentials: bytes = b""
+    """The content of a credentials file to store, instead of `keys_file`."""
+    region: str = ""
+    addressing: str = "auto"
+
+
+def add_link(home: Home, side: Side, request: LinkRequest) -> Counterpart:
+    """Add an archive or a source, if its drop can be written and read. Blocks; raises CommandError."""
+    home.check()
+    links = ArchiveLinks(home.archive)
+    link = _checked(home, side, request)
+    if any(fold_text(other.name) == fold_text(link.name) for other in links.readable(side) if other.key != link.key):
+        raise UsageError(f"another key is called {link.name} already: choose another name", ErrorId.NAME_TAKEN)
+    with memory_file(request.credentials) as fd:
+        _probe(home, replace(link, keys_file=f"/proc/self/fd/{fd}") if request.credentials else link)
+    with explain_os_errors(f"{home.archive} cannot be written"):
+        if request.credentials:
+            file = links.keys_file(side, link.key)
+            durable.make_directory(file.parent)
+            durable.replace(file, request.credentials)
+            link = replace(link, keys_file=str(file))
+        if side == "to" and link.key not in links.keys("to"):
+            remove_tree(links.path / "owed" / link.key)  # from before its removal
+        links.save(side, link)
+    PeerNames(home.names).set(link.key, link.name)
+    return link
+
+
+def _checked(home: Home, side: Side, request: LinkRequest) -> Counterpart:
+    to_identity(b"", bytes.fromhex(request.key))  # refuses what is no public key
+    if bytes.fromhex(request.key) == public_node_id(home):
+        raise UsageError(
+            "this is this node's own key: run `lucid-node archive status` on the other machine for its key"
+        )
+    name = normalise_text(request.name).strip()
+    if not (0 < len(name) <= NAME_CHARACTERS_MAX and is_ordinary_line(name)):
+        raise UsageError(
+            f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters",
+            ErrorId.NAME_NOT_ONE_LINE,
+            count=NAME_CHARACTERS_MAX,
+        )
+    location = _checked_location(home, request.location)
+    if request.limit is not None and request.limit <= 0:
+        raise UsageError("the limit must be more than 0: to stop deliveries, run `lucid-node archive remove NAME`")
+    old = next((link for link in ArchiveLinks(home.archive).readable(side) if link.key == request.key), None)
+    limit = request.limit or (old.limit if old else DROP_BYTES if side == "to" else SOURCE_BYTES)
+    link = Counterpart(request.key, name, location, limit, old.since if old else wall_ms())
+    if old is not None and old.location == location and not (request.keys_file or request.credentials):
+        return replace(old, name=name, limit=limit, region=request.region or old.region)
+    keys_file = request.keys_file and os.path.abspath(request.keys_file)
+    return replace(link, keys_file=keys_file, region=request.region, addressing=request.addressing)
+
+
+def _checked_location(home: Home, location: str) -> str:
+    if not location:
+        raise UsageError("name the directory or the bucket that both machines can reach")
+    if not re.match(r"(?i)https?://|s3:", location):
+        location = os.path.abspath(os.path.expanduser(location))
+        if Path(location).resolve().is_relative_to(home.path.resolve()):
+            raise UsageError(
+                f"{location} is inside the data directory: choose one that both machines can reach",
+                ErrorId.INSIDE_DATA_DIRECTORY,
+            )
+    return location
+
+
+def _probe(home: Home, link: Counterpart) -> None:
+    """Write, read and delete an object, as each side must."""
+    name, data = f"probe-{os.urandom(8).hex()}", os.urandom(32)
+    with open_store(home, link) as store:
+        store.put(name, data)
+        is_stored = False
+        with suppress(ObjectNotFoundError):
+            is_stored = name in store.names(name) and store.get(name) == data
+        store.remove(name)
+    if not is_stored:
+        raise UnavailableError(f"{link.location} did not return what was written to it: choose another place")
+
+
+def find_link(home: Home, wanted: str) -> tuple[Side, str]:
+    """Return the side and the key of the archive or source with a name or a key prefix. Raises CommandError."""
+    home.check()
+    links = ArchiveLinks(home.archive)
+    sides: tuple[Side, ...] = ("to", "from")
+    matches = [
+        (side, link.key) for side in sides for link in links.readable(side) if fold_text(link.name) == fold_text(wanted)
+    ]
+    if not matches and len(wanted) >= 4:
+        matches = [(side, key) for side in sides for key in links.keys(side) if key.startswith(wanted.lower())]
+    if not matches:
+        raise NotFoundError(f"no archive or source is called {wanted}: `lucid-node archive status` lists them")
+    if len(matches) > 1:
+        raise UsageError(f"{wanted} names several archives or sources: add one of them again under another name")
+    return matches[0]
+
+
+def remove_link(home: Home, side: Side, key: str) -> str:
+    """Stop delivering or collecting. What was delivered stays. Return why the drop could not be cleared, if so."""
+    links = ArchiveLinks(home.archive)
+    with explain_os_errors(f"{home.archive} cannot be written"), file_lock(home.archive / side):
+        obstacle, prefix = "", links.last_round(side, key).prefix
+        try:
+            if re.fullmatch("[0-9a-f]{16}", prefix):
+                with open_store(home, links.load(side, key)) as store:
+                    for name in sorted(store.names(f"{prefix}/"), reverse=True):
+                        store.remove(name)
+        except CommandError as error:
+            obstacle = str(error)
+        if side == "to":  # "What remains" still names it
+            durable.make_directory(links.path / "former")
+            durable.rename(links.path / side / key, links.path / "former" / key)
+            remove_tree(links.path / "changed" / key)
+        else:
+            durable.remove(links.path / side / key)
+        for file in (links.round_file(side, key), links.keys_file(side, key)):
+            file.unlink(missing_ok=True)
+    return obstacle
+
+
+def earlier_sessions(home: Home, key: str, named: Sequence[str] | None) -> list[SessionId]:
+    """Return the named sessions, or with None all own ones that an archive neither has nor awaits."""
+    links = ArchiveLinks(home.archive)
+    with open_for_reading(home.records) as reader:
+
+        def is_own(session: SessionId) -> bool:
+            return has_recording(reader.get, session) and reader.get(RECEIVED, (session,)) is None
+
+        if named is None:
+            queued = {*links.sessions("delivered", key), *links.sessions("owed", key)}
+            return [session for session in sessions(reader) if session not in queued and is_own(session)]
+        chosen = [*dict.fromkeys(resolve_session(reader, name) for name in named)]
+        for session in chosen:
+            if not is_own(session):
+                raise UsageError(
+                    f"session {session.hex()[:12]} was deleted or recorded by another node, so it cannot be delivered"
+                )
+        return chosen
+
+
+def queue_sessions(home: Home, key: str, chosen: Sequence[SessionId]) -> None:
+    """Owe sessions to an archive, even those that it has confirmed before. Raises UnavailableError."""
+    with explain_os_errors(f"{home.archive} cannot be written"):
+        for session in chosen:
+            ArchiveLinks(home.archive).mark("owed", key, session)

@@ -1,0 +1,256 @@
+"""Adds another node's session to the library: verified first, then copied chunk by chunk, then committed.
+
+It runs in the caller's process, like a recorder. Only the commit needs the process that owns the store (keeping.py).
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass, replace
+from typing import Final, Literal, NamedTuple
+
+from consensus.encoding import MalformedError
+from consensus.ids import NodeId, SessionId
+from consensus.records import pack, unpack
+from node.control.declaration import NoFields
+from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError, explain_os_errors
+from node.home.data_directory import Home
+from node.network_spec.membership import SOURCE_NETWORK, former_network_file, parse_network_file
+from node.network_spec.network_file import NetworkTerms, newer
+from node.sessions.calls import KEEP_RECEIVED
+from node.sessions.deletions.queries import deletion_of
+from node.sessions.export.verification import verify_session_or_bundle
+from node.sessions.index.metadata_archive import Dossier
+from node.sessions.local import LocalSessions
+from node.sessions.local_fallback import NodeCaller
+from node.sessions.onchain.verdict import anchoring_network, anchors_of, first_voters
+from node.sessions.read_home import open_for_reading
+from node.sessions.received.keeping import Arrival, ReceivedSessions
+from node.sessions.received.unfinished import importing
+from node.sessions.records import Row, SessionRecords, load
+from node.store.chunks.files import ChunkFiles
+from node.store.reading import has_store
+from node.text.console import format_time
+from pipeline import durable
+from pipeline.clock import wall_ms
+from pipeline.proofs.bundle import ONLY_EXCERPT, Verdict, find_chunk_fault, verify_bundle
+from pipeline.proofs.handover_record import Recipient
+from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.timestamps import SignedRecords, Subject, Timestamps
+from pipeline.stores import NoSpaceError
+
+BATCH_BYTES: Final = 4 << 20
+"""Small chunks are synced together until they have this size."""
+_LEVELS: Final = ("none", "unchecked", "witnessed", "final")
+
+
+class RemovedSessionError(CheckFailedError):
+    """The library has removed this session, and does not take it again."""
+
+
+@dataclass(frozen=True, slots=True)
+class IncomingSession:
+    """A session that is offered to the library."""
+
+    verdict: Verdict
+    """The result of `verify_records`."""
+    holder: Recipient
+    """Its secret, sealed to this node's identity."""
+    read: Callable[[Chunk], bytes] | None
+    """Returns a sealed chunk. None if only the records are offered."""
+    network_file: bytes = b""
+    """The file of the network that anchored it, if it is at hand."""
+    label: str = ""
+    source_deletion: bytes = b""
+
+
+class Intake(NamedTuple):
+    """The result of offering a session."""
+
+    session: SessionId
+    recorder: NodeId
+    outcome: Literal["added", "updated", "unchanged"]
+    anchored: str
+    """The level of the library's anchors for it, as in `verify`."""
+    damage: tuple[str, ...]
+    """The damage that its recorder has signed, which fails every verification of the session."""
+
+
+def verify_records(bundle: memoryview) -> Verdict:
+    """Verify all of a bundle except the content of its chunks. Raises CheckFailedError."""
+    verdict = verify_bundle(bundle, lambda _check, _chunks: ())
+    for fault in verdict.faults:
+        if fault.reason == ONLY_EXCERPT:
+            raise CheckFailedError(
+                "it is an excerpt, and a library takes only whole recordings: watch it with `extract --excerpt`",
+                ErrorId.IMPORT_NOT_PLAYABLE,
+            )
+        if fault.part != "incident":  # a recorder's own report of damage is part of the session's history
+            raise CheckFailedError(f"it was changed or damaged: {fault.reason}", ErrorId.IMPORT_DAMAGED)
+    return replace(verdict, faults=())
+
+
+def take_in(caller: NodeCaller, incoming: IncomingSession, progress: Callable[[int, int], None]) -> Intake:
+    """Add a session durably, or what the library lacks of it. Blocks; raises CommandError, and then adds nothing."""
+    home, verdict = caller.home, incoming.verdict
+    assert verdict.opening is not None
+    session, local = verdict.opening.session, LocalSessions.of(home)
+    network = parse_network_file(incoming.network_file, "its network file")[1] if incoming.network_file else None
+    level = _check_proofs(local, verdict, network)
+    with explain_os_errors(f"{home.path} cannot be written"), importing(home.importing, session):
+        stored, stored_anchors = _stored_session(local, incoming)
+        stored_level = "none"
+        with suppress(CheckFailedError):  # they could not be checked when they came
+            stored_level = _check_proofs(local, replace(verdict, anchors=stored_anchors, timestamps=None), network)
+        is_better = _LEVELS.index(level) > _LEVELS.index(stored_level)
+        chunks = local.open_chunks_with_quota()
+        missing = [chunk for chunk in verdict.chunks if incoming.read and not chunks.has(chunk.file)]
+        with nullcontext() if stored else _undoing(local, chunks, session, missing):
+            _copy(chunks, incoming, missing, progress)
+            is_changed = _add_timestamps(local, verdict) or bool(missing)
+            if is_better or _has_news(stored, incoming):
+                _commit(caller, incoming, verdict.anchors if is_better else None)
+                is_changed = True
+        if network is not None and verdict.anchors is not None:
+            _save_network(home, network, incoming.network_file)
+    return Intake(
+        session,
+        verdict.opening.identity,
+        "added" if stored is None else "updated" if is_changed else "unchanged",
+        max(level, stored_level, key=_LEVELS.index),
+        _signed_damage(verdict),
+    )
+
+
+def _has_news(stored: SessionRecords | None, incoming: IncomingSession) -> bool:
+    """Return whether the library lacks the session, or has not heard of its recorder's deletion."""
+    origin = None if stored is None else stored.received
+    return origin is None or bool(incoming.source_deletion and not origin.source_deletion)
+
+
+def _signed_damage(verdict: Verdict) -> tuple[str, ...]:
+    assert verdict.manifest is not None
+    return tuple(incident.what for incident in verdict.manifest.incidents if incident.damaging)
+
+
+def _check_proofs(local: LocalSessions, verdict: Verdict, network: NetworkTerms | None) -> str:
+    """Verify a session's timestamps and anchors, and return the level of the latter. Raises CheckFailedError."""
+    assert verdict.opening is not None
+    voters = None
+    if verdict.anchors is not None:
+        network = network or anchoring_network(local, verdict.anchors, verdict.opening.network)
+        with suppress(MalformedError):  # the verification reports it
+            voters = first_voters(verdict.anchors)
+    checks = verify_session_or_bundle(verdict, local, network=network, trusted_voters={voters} if voters else None)
+    for fault in checks.verdict.faults:
+        raise CheckFailedError(f"it was changed or damaged: {fault.reason}", ErrorId.IMPORT_DAMAGED)
+    return checks.anchored.level
+
+
+def _stored_session(local: LocalSessions, incoming: IncomingSession) -> tuple[SessionRecords | None, bytes | None]:
+    """Return the library's records and anchors of the session. Raises CommandError if it must not be imported."""
+    opening = incoming.verdict.opening
+    assert opening is not None
+    if opening.identity == incoming.holder.key:
+        raise UsageError(
+            "this node recorded it: if it is lost, `lucid-node backup add-sessions` or `lucid-node restore` fetches it",
+            ErrorId.IMPORT_OWN,
+        )
+    stored, anchors = None, None
+    if has_store(local.records.store):
+        with open_for_reading(local.records) as reader:
+            if (removal := deletion_of(reader, opening.session)) is not None:
+                raise RemovedSessionError(
+                    f"this session was deleted from the library at {format_time(removal.at)}, which is final",
+                    ErrorId.SESSION_DELETED,
+                )
+            if (stored := load(reader, opening.session, with_heads=False)) is not None:
+                anchors = anchors_of(local, opening.session, reader)[0]
+    if stored and (stored.received is None or (stored.opening_bytes, stored.manifest_bytes) != incoming.verdict.signed):
+        raise CheckFailedError(
+            f"the library has session {opening.session.hex()[:12]} with other signed records, so its recorder has "
+            "signed two versions: keep this file as evidence",
+            ErrorId.IMPORT_CONFLICT,
+        )
+    if stored is None and incoming.read is None and not incoming.source_deletion:
+        raise UnavailableError("the library does not have its recording", ErrorId.SESSION_NOT_FOUND)
+    return stored, anchors
+
+
+@contextmanager
+def _undoing(local: LocalSessions, chunks: ChunkFiles, session: SessionId, written: list[Chunk]) -> Iterator[None]:
+    """Remove the files of a new session if the block fails before its records are stored."""
+    try:
+        yield
+    except BaseException:
+        is_stored = False  # a daemon may have committed them, and only its answer was lost
+        if has_store(local.records.store):
+            with open_for_reading(local.records) as reader:
+                is_stored = reader.get("sessions", (session,)) is not None
+        if not is_stored:
+            for chunk in written:
+                chunks.delete(chunk.file)
+            local.timestamps.remove(session)
+        raise
+
+
+def _copy(
+    chunks: ChunkFiles, incoming: IncomingSession, missing: list[Chunk], progress: Callable[[int, int], None]
+) -> None:
+    """Verify every offered chunk, and store the missing ones."""
+    verdict, read, wanted = incoming.verdict, incoming.read, set(missing)
+    assert verdict.opening is not None
+    if read is None:
+        return
+    done, total = 0, sum(chunk.size for chunk in verdict.chunks)
+    batch = dict[Chunk, bytes]()
+    for chunk in verdict.chunks:
+        data = read(chunk)
+        if (reason := find_chunk_fault(verdict.opening, chunk, data)) is not None:
+            raise CheckFailedError(f"{chunk.name} was changed or damaged: {reason}", ErrorId.IMPORT_DAMAGED)
+        if chunk in wanted:
+            batch[chunk] = data
+        done += chunk.size
+        if done == total or sum(map(len, batch.values())) >= BATCH_BYTES:
+            try:
+                chunks.put_all((each.file, memoryview(sealed)) for each, sealed in batch.items())
+            except NoSpaceError as error:
+                raise UnavailableError(str(error), ErrorId.DISK_FULL) from error
+            batch.clear()
+        progress(done, total)
+
+
+def _add_timestamps(local: LocalSessions, verdict: Verdict) -> bool:
+    """Store the tokens, and return whether any is new."""
+    assert verdict.opening is not None
+    session, (opening, manifest) = verdict.opening.session, verdict.signed
+    records = SignedRecords(opening, verdict.heads, manifest)
+    is_new = False
+    for token in unpack(Timestamps, verdict.timestamps).tokens if verdict.timestamps else ():
+        subject = Subject(token.kind, token.number)
+        name = token.response.hex()  # in place of the authority's URL, which a bundle does not have
+        if not local.timestamps.has(session, subject, name, records.of(subject)):
+            local.timestamps.add(session, subject, name, records.of(subject), token.response)
+            is_new = True
+    return is_new
+
+
+def _commit(caller: NodeCaller, incoming: IncomingSession, anchors: bytes | None) -> None:
+    verdict = incoming.verdict
+    records = Dossier(*verdict.signed, tuple(Row(chunk, ()) for chunk in verdict.chunks), verdict.heads, ())
+    arrival = Arrival(
+        records, incoming.holder, anchors or b"", incoming.source_deletion, incoming.label, incoming.read is not None
+    )
+    caller.ask(
+        KEEP_RECEIVED,
+        NoFields(),
+        lambda opened, index, control: ReceivedSessions(opened.library, index, wall_ms).register(control),
+        file=pack(arrival),
+    )
+
+
+def _save_network(home: Home, network: NetworkTerms, content: bytes) -> None:
+    """Keep the newest file of a network whose anchors the library has. Raises OSError."""
+    file = former_network_file(home.source_networks, network.network)
+    if (known := SOURCE_NETWORK.read(file)) is None or newer(network, known):
+        durable.make_directory(file.parent)
+        durable.replace(file, content, 0o644)

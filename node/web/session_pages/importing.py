@@ -1,0 +1,61 @@
+"""The page that adds someone's playable bundle to the library."""
+
+import tempfile
+from typing import Final
+from urllib.parse import unquote
+
+import trio
+from fastapi import APIRouter, Request
+from fastapi.responses import Response
+
+from node.exits import CheckFailedError, ErrorId, UnavailableError, explain_os_errors
+from node.home.data_directory import Home
+from node.proofs.importing import ImportRequest, import_bundle
+from node.sessions.local_fallback import NodeCaller
+from node.sessions.received.intake import Intake
+from node.store.chunks.files import RESERVE_BYTES
+from node.text.console import size
+from node.text.value_parsers import line
+from node.web.accounts import Scope
+from node.web.auth import needs
+from node.web.daemon_client import DaemonClientDep
+from node.web.middleware import UPLOAD_PATH
+from node.web.rendering import page, see_other
+from node.web.request_log import NOT_LOGGED, add_log_details, logs
+from pipeline.stores import free_bytes
+
+router: Final = APIRouter(dependencies=[needs(Scope.OPERATE)])
+
+
+@router.get(UPLOAD_PATH, dependencies=[NOT_LOGGED])
+async def show_import(request: Request) -> Response:
+    """Show the form."""
+    return page(request, "import.html")
+
+
+@router.post(UPLOAD_PATH, dependencies=[logs("import")])
+async def import_upload(request: Request, ask: DaemonClientDep) -> Response:
+    """Import the file in the request's body, which may be far larger than the memory, and lead to its session."""
+    length = int(request.headers.get("content-length", "0"))
+    phrase = unquote(request.headers.get("x-passphrase", ""))
+    folder = ask.home.path
+    if 2 * length + RESERVE_BYTES > await trio.to_thread.run_sync(free_bytes, folder):
+        raise UnavailableError(
+            f"importing this file needs {size(2 * length)} of free space in {folder}", ErrorId.DISK_FULL
+        )
+
+    def passphrase() -> bytes:
+        if not phrase:
+            raise CheckFailedError("it has a passphrase: enter it", ErrorId.PASSPHRASE_WRONG)
+        return line(phrase).encode()
+
+    def run(home: Home, file: str) -> Intake:
+        return import_bundle(NodeCaller(home, None), ImportRequest(file, passphrase, title="the file"))
+
+    with explain_os_errors(f"{folder} cannot be written"), tempfile.TemporaryFile(dir=folder) as file:
+        async for piece in request.stream():
+            await trio.to_thread.run_sync(file.write, piece)
+        await trio.to_thread.run_sync(file.flush)
+        intake = await ask.run_in_thread(run, f"/proc/self/fd/{file.fileno()}")
+    add_log_details(request, session=intake.session.hex())
+    return see_other(f"/sessions/{intake.session.hex()}")
