@@ -54,6 +54,8 @@ VARIABLES: Final = {
     "IDENTITY": r"identity +([0-9a-f]{64})",
     "BOOTSTRAP": r"(\w+@/onion3/\S+)",
     "INVITATION": r"lucid-node connect (\S{40,})",
+    "ARCHIVE_KEY": r"This node's key +([0-9a-f]{64})\nIt delivers to no archive",
+    "WORKSTATION_KEY": r"archive accept NAME ([0-9a-f]{64})",
     "TOKEN": r"(?m)^ +([\w-]{43})$",
 }
 """The values that a reader copies from the output of an earlier command."""
@@ -79,6 +81,14 @@ PREREQUISITES: Final = {
     "docs/guide/08-network.md": Prerequisites((("alice", INIT),)),
     "docs/guide/09-volunteer.md": Prerequisites(network=True),
     "docs/guide/12-troubleshoot.md": Prerequisites((("", INIT),)),
+    "docs/guide/13-archive.md": Prerequisites(
+        (
+            *((user, INIT) for user in ("archive", "ann", "bob", "cy")),
+            ("bob", RECORD),
+            ("archive", "echo 'staple gun mystery novel' > exhibit.passphrase"),
+        ),
+        display=True,
+    ),
     "docs/reference/access.md": Prerequisites((("", INIT),)),
     "docs/reference/admin-log.md": Prerequisites((("", INIT), ("", RECORD))),
     "docs/reference/alerts.md": Prerequisites(
