@@ -362,6 +362,33 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the retention policy is not applied"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: HoldTooLate
+        expr: max without (code) (lucid_finding{code=~"hold[.]late"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: a legal hold came after its session was deleted"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: DevicesSplit
+        expr: max without (code) (lucid_finding{code=~"devices[.]split"}) > 0
+        for: 60m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: paired devices no longer share their changes"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: DeliveryStalled
+        expr: max without (code) (lucid_finding{code=~"delivery[.]stalled|delivery[.]retention|source[.]stalled"}) > 0
+        for: 60m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: recordings do not reach the archive"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PayoutsDue
         expr: max without (code) (lucid_finding{code=~"payouts[.]due"}) > 0
         for: 0m

@@ -63,6 +63,7 @@ from pipeline.stream import Stream
 from tests.vectors.agreed import consensus_v1, history_v4
 from tests.vectors.beacon import beacon_v1
 from tests.vectors.cataloged import catalog_v1
+from tests.vectors.delivered import delivery_v1
 from tests.vectors.handover import handover_v1
 from tests.vectors.home import home_v1, releases_v1, sending_v1
 from tests.vectors.index import index_v1
@@ -418,6 +419,7 @@ MAKERS: Final[dict[str, Callable[[], dict[str, Any]]]] = {
     "sending_v1": sending_v1,
     "snapshot_v4": snapshot_v4,
     "catalog_v1": catalog_v1,
+    "delivery_v1": delivery_v1,
     "spoken_v1": spoken_v1,
     "spoken_v2": spoken_v2,
     "spoken_v3": spoken_v3,
