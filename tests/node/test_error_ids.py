@@ -48,7 +48,7 @@ def test_each_identifier_is_raised_and_always_with_its_values():
         ):
             for name in re.findall(r"ErrorId\.(\w+)", ast.unparse(node.args[1])):
                 raised[ErrorId[name]].add(frozenset(keyword.arg for keyword in node.keywords))
-    assert raised == {name: {frozenset(values)} for name, values in DOCUMENTED.items() if name != ErrorId.DISK_FULL}
+    assert raised == {name: {frozenset(values)} for name, values in DOCUMENTED.items()}
 
 
 @pytest.mark.parametrize(("number", "error_id"), [(errno.ENOSPC, "disk_full"), (errno.EIO, None)])
