@@ -45,6 +45,7 @@ BENCH_NEEDS: Final = {
     "store": ("dev", "apt=util-linux", "mongodb"),
     "seal": ("desktop", "apt=zstd", "apt=age", "apt=restic", "apt=borgbackup"),
     **dict.fromkeys(("verify", "record", "search", "play"), ("desktop",)),
+    "archive": ("dev",),
     "page": ("desktop", "js=tests/bench/others"),
     "session": ("desktop", "comparisons", "js=tests/bench/novnc_page", "xpra"),
     "link": ("desktop", "comparisons", "js=tests/bench/novnc_page", "selkies"),

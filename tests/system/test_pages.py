@@ -58,6 +58,8 @@ PAGES = (
     "/updates",
     "/settings",
     "/settings/advanced",
+    "/import",
+    "/settings/archive",
     "/settings/alerts",
     "/settings/connection",
     "/settings/network",

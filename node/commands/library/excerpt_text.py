@@ -68,7 +68,7 @@ def _describe_loss(plan: "ExcerptPlan", loss: "RoundingLoss", what: str) -> str:
 def _describe_records(plan: "ExcerptPlan") -> Iterator[str]:
     records = plan.records
     yield f"its time, {format_time(records.started)} to {format_time(records.ended)}"
-    yield "your key and account, the recorder's settings, and the amount of activity every 30 seconds"
+    yield "the recorder's key, account and settings, and the amount of activity every 30 seconds"
     yield from (f"the guest with key {key}" for key in records.guests)
     yield from (f"the times of gaps with the reason: {reason}" for reason in records.gaps)
     yield from (f"the note: {note}" for note in records.notes)

@@ -9,7 +9,7 @@ from node.exits import DONE
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.sessions.local_fallback import NodeCaller
-from node.text.console import Console
+from node.text.console import Console, shell_word
 from pipeline.proofs.fingerprint import fingerprint
 
 _OUTCOMES = {
@@ -35,7 +35,9 @@ def run_import(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"  recorded by  {PeerNames(home.names).title(recorder)}")
     console.say(f"  fingerprint  {fingerprint(intake.recorder)}")
     if not PeerNames(home.names).get(recorder):
-        console.say(f"Compare the fingerprint with its owner's, then name the node: `lucid-node name {recorder} NAME`.")
+        console.say(
+            f"Compare the fingerprint with its owner's, then run `lucid-node name {shell_word(recorder)} NAME`."
+        )
     if intake.anchored == "unchecked":
         console.warn("its anchors are kept, but not checked: import it again with --network FILE, its network's file")
     for damage in intake.damage:

@@ -14,13 +14,15 @@ from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
 from node.sessions.archive.status import CounterpartStatus, archive_status
 from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
-from node.text.console import Console, format_count, format_time, size
+from node.text.console import Console, format_count, format_time, shell_word, size
 from node.upkeep.hosting import is_hosted
 from node.wallet.passphrases import public_node_id
 from pipeline.proofs.fingerprint import fingerprint
 
 if TYPE_CHECKING:  # the actions are too slow to import for `--help`
     from node.sessions.archive.rounds import RoundResult
+
+_EXAMPLE_KEY = "f0b2d63fd6d6ad4264691b7d02c4489ed9480f78e1bea5113be0414457ff4dc3"
 
 
 def _own_key(args: argparse.Namespace, home: Home) -> str:
@@ -60,12 +62,15 @@ def _warn_if_not_running(home: Home, console: Console) -> None:
 
 
 def _add(args: argparse.Namespace, home: Home, side: Side, console: Console) -> Counterpart:
+    from node.appliance.outdated_units import check_units
     from node.sessions.archive.manage import LinkRequest, add_link
 
     request = LinkRequest(
         args.key, args.name, args.location, args.limit, args.keys_file or "", b"", args.region, args.addressing
     )
     link = add_link(home, side, request)
+    for finding in check_units(home):  # a service may use only the directories that it was installed with
+        console.warn(finding.mend)
     console.result({"name": link.name, "key": link.key, "location": link.location, "limit": link.limit})
     return link
 
@@ -78,7 +83,8 @@ def add(args: argparse.Namespace, home: Home, console: Console) -> int:
     link = _add(args, home, "to", console)
     console.say(f"New recordings go to {link.name}, which can watch them. Guests are told its name.")
     console.say(f"  its fingerprint  {fingerprint(bytes.fromhex(link.key))}")
-    console.say(f"On the archive, run `lucid-node archive accept NAME {_own_key(args, home)} --from PLACE`.")
+    key = _own_key(args, home)
+    console.say(f"On the archive, run `lucid-node archive accept NAME {shell_word(key)} --from PLACE`.")
     console.say("Earlier recordings stay here, unless you run `lucid-node archive send --all`.")
     _warn_if_not_running(home, console)
     return DONE
@@ -208,7 +214,7 @@ def _define_add(parser: CommandParser) -> None:
         logged(add),
         "Every new recording is encrypted for the archive, and put into a place that both machines can reach. "
         "Retention keeps a recording until the archive has confirmed it. Run it again to change the settings.",
-        examples=['lucid-node archive add KEY --to /mnt/drop --name "Compliance office"'],
+        examples=[f"lucid-node archive add {_EXAMPLE_KEY} --to /mnt/drop"],
     )
     _add_place(parser, "--to", "how much this node may have there at once (default: 20 GB)")
     parser.add_argument("--name", metavar="NAME", help="the name that guests are told (default: archive)")
@@ -218,7 +224,7 @@ def _define_accept(parser: CommandParser) -> None:
     parser.describe(
         logged(accept),
         "Verifies the workstation's recordings, and adds them to this library. Run it again to change the settings.",
-        examples=["lucid-node archive accept ann KEY --from /mnt/drop"],
+        examples=[f"lucid-node archive accept ann {_EXAMPLE_KEY} --from /mnt/drop"],
     )
     parser.add_argument("name", metavar="NAME", help="the name that the library shows for the workstation")
     _add_place(parser, "--from", "how much of this library its recordings may use (default: 200 GB)")

@@ -69,7 +69,7 @@ def run_rounds(
                 result = result._replace(problem=NEWER_RELEASE)
             links.save_round(side, key, _ended(links.last_round(side, key), result, heard, now()), now())
             results.append(result)
-    return results
+    return sorted(results, key=lambda result: result.name.casefold())
 
 
 def _ended(last: Round, result: RoundResult, report: DropReport | None, now: int) -> Round:

@@ -1,11 +1,13 @@
 """The page on which a workstation names its archive, and an archive accepts its workstations."""
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from node.appliance.outdated_units import is_denied, reinstall_command
 from node.exits import UsageError
 from node.health.calls import STATUS
 from node.home.data_directory import Home
@@ -55,6 +57,11 @@ def _request(sent: Mapping[str, str]) -> LinkRequest:
 async def _add(request: Request, ask: DaemonClientDep, side: Side, sent: Mapping[str, str]) -> Response:
     wanted = _request(sent)
     add_log_details(request, node=wanted.key, place=wanted.location)
+    if wanted.location.startswith("/") and await ask.run_in_thread(is_denied, Path(wanted.location)):
+        raise UsageError(
+            "the service may not use this folder yet: add it with the command that `lucid-node archive --help` shows, "
+            f"then run {reinstall_command(ask.home)}"
+        )
     await ask.run_in_thread(add_link, side, wanted)
     return see_other(ADDRESS)
 

@@ -9,7 +9,7 @@ from tests.node.web.rendering import render
 
 ALWAYS = {"/", "/sessions", "/remote", "/policies", "/backups", "/keys", "/settings/account", "/history", "/updates"}
 OPERATOR = {"/access", "/log", "/settings"} | {
-    f"/settings/{name}" for name in ("alerts", "connection", "accounts", "tokens", "network", "advanced")
+    f"/settings/{name}" for name in ("archive", "alerts", "connection", "accounts", "tokens", "network", "advanced")
 }
 
 

@@ -100,6 +100,8 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         policy=["Guests can be allowed: nothing."],
         incidents=manifest.incidents,
         link_guests=["00" * 32],
+        received=None,
+        archives={},
     )
     page = render("session.html", **values)
     for said in (
@@ -142,6 +144,7 @@ def test_keys_page_shows_restore_test_faults() -> None:
         "services": [],
         "faults_max": 100,
         "is_remembered": False,
+        "devices": [],
     }
     page = render("keys.html", node="ab" * 32, drill=drill, **values)
     assert "it holds another node&#39;s identity" in page

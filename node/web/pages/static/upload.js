@@ -2,8 +2,10 @@
 (() => {
   const form = document.getElementById("upload");
   const [bar, outcome, button] = ["progress", "#outcome", "button"].map((selector) => form.querySelector(selector));
+  button.disabled = false;
   form.addEventListener("submit", (event) => {
     event.preventDefault();
+    event.stopPropagation();
     const request = new XMLHttpRequest();
     request.open("POST", form.action);
     request.responseType = "document";
