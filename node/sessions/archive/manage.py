@@ -21,6 +21,7 @@ from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.received.rows import RECEIVED
 from node.sessions.records import has_recording, sessions
+from node.store.reading import has_store
 from node.text.ordinary_text import fold_text, is_ordinary_line, normalise_text
 from node.text.value_parsers import NAME_CHARACTERS_MAX
 from node.wallet.handover import to_identity
@@ -164,6 +165,8 @@ def remove_link(home: Home, side: Side, key: str) -> str:
 
 def earlier_sessions(home: Home, key: str, named: Sequence[str] | None) -> list[SessionId]:
     """Return the named sessions, or with None all own ones that an archive neither has nor awaits."""
+    if named is None and not has_store(home.store):
+        return []
     links = ArchiveLinks(home.archive)
     with open_for_reading(home.records) as reader:
 

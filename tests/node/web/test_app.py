@@ -233,7 +233,7 @@ async def test_openapi_lists_each_call_with_its_arguments(tmp_path: Path) -> Non
         described = (await client.get("/openapi.json")).json()
         assert described["openapi"].startswith("3.1")
         paths = described["paths"]
-        assert all(path.startswith("/api/v1/") for path in paths)
+        assert [path for path in paths if not path.startswith("/api/v1/")] == []
         assert {
             "/api/v1/status",
             "/api/v1/send_coins",

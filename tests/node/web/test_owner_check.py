@@ -7,6 +7,7 @@ import pytest
 
 from node.exits import UsageError
 from node.home.data_directory import Home
+from node.sessions.archive.links import ArchiveLinks
 from node.wallet.new_home import create_home
 from node.wallet.sign_in_factors import new_totp_secret
 from node.wallet.vault import Secrets, seal_vault
@@ -142,3 +143,20 @@ async def test_launcher_needs_the_passphrase_to_join_or_create_the_first_account
     owner.accounts.remove("ann")
     await signed_in(owner.client, owner.accounts)  # a link from `web link`
     assert (await owner.post("/settings/accounts", account_form(owner)))[0] == 200
+
+
+async def test_archive_is_added_and_removed_only_with_the_passphrase(owner: Operator) -> None:
+    (drop := owner.home.path.with_name("drop")).mkdir()
+    key, links = Secrets.generate().identity.public.hex(), ArchiveLinks(owner.home.archive)
+    form = {"name": "<Office>", "key": f" {key.upper()}\n", "to": str(drop), "limit": "5"}
+    assert (await owner.post("/settings/archive/add", form | {"vault": "misremembered"}))[0] == 403
+    for field, typed in (("key", key[1:]), ("to", "drop"), ("limit", "much")):
+        status, page = await owner.post("/settings/archive/add", form | {"vault": PHRASE, field: typed})
+        assert (status, page.count(f'id="refusal-{field}"'), links.all()) == (400, 1, [])
+    assert (await owner.post("/settings/archive/add", form | {"vault": PHRASE}))[0] == 303
+    assert [(link.key, link.limit) for link in links.readable("to")] == [(key, 5 * 10**9)]
+    assert "Delivering to &lt;Office&gt;" in (await owner.client.get("/settings/archive")).text
+    assert (await owner.post("/settings/archive/send", {"node": key, "vault": PHRASE}))[0] == 303
+    assert (await owner.post("/settings/archive/remove", {"side": "to", "node": key}))[0] == 403
+    assert (await owner.post("/settings/archive/remove", {"side": "to", "node": key, "vault": PHRASE}))[0] == 303
+    assert links.all() == []

@@ -48,7 +48,7 @@ def changing_routes(client: httpx.AsyncClient) -> list[tuple[str, str]]:
 
 async def test_every_route_declares_its_entry(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, _, _):
-        client.app.add_api_route("/forgotten", lambda: None)
+        client.app.add_api_route("/forgotten", lambda: None, include_in_schema=False)  # other tests share the schema
         contexts = iter_route_contexts([*client.app.routes, *setup_router.routes])
     routes = [context.original_route for context in contexts if isinstance(context.original_route, APIRoute)]
     assert len(routes) > 130
