@@ -23,6 +23,7 @@ from node.sessions.calls import DEVICES
 from node.sessions.devices.roster import ROTATE_AFTER_REMOVAL, DeviceRoster
 from node.sessions.index.annotations import Annotations
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
+from node.sessions.library import SessionLibrary
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.open_home import open_for_writing
 from node.store import StoreBusyError
@@ -99,25 +100,10 @@ class OpenedOffer:
 
     def introduce(self, home: Home, secrets: Secrets) -> None:
         """Add both devices to the owner's session index. Raise UnavailableError if it cannot be written."""
-        first = self.offer
-        me = NodeId(secrets.identity.public)
-        at = wall_ms()
 
         async def add_devices() -> None:
             async with open_for_writing(home, home.config(), secrets) as opened:
-                annotations = Annotations(opened.store, opened.chunks, secrets)
-                listed = {device.node for device in await annotations.devices()}
-                await annotations.edit(
-                    lambda index: (
-                        None if first.origin in listed else index.add_device(first.origin, first.made, first.name)
-                    ),
-                    lambda index: None if me in listed else index.add_device(me, at, self.name, self.number),
-                )
-                if listed:
-                    await annotations.republish()
-                roster = DeviceRoster(opened.library, annotations)
-                await roster.confirm(first.origin)
-                await roster.report()
+                await self.enter_devices(opened.library)
 
         try:
             trio.run(add_devices)
@@ -125,6 +111,23 @@ class OpenedOffer:
             raise UnavailableError(f"{error}: run the same command again") from error
         except OSError as error:
             raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
+
+    async def enter_devices(self, library: SessionLibrary) -> None:
+        """Do the work of `introduce` in an open data directory. Raises the store's errors."""
+        first = self.offer
+        annotations = Annotations(library.store, library.chunks, library.secrets)
+        roster = DeviceRoster(library, annotations)
+        listed = {device.node for device in await annotations.devices()}
+        await annotations.edit(
+            lambda index: None if first.origin in listed else index.add_device(first.origin, first.made, first.name),
+            lambda index: (
+                None if roster.me in listed else index.add_device(roster.me, wall_ms(), self.name, self.number)
+            ),
+        )
+        if listed:
+            await annotations.republish()
+        await roster.confirm(first.origin)
+        await roster.report()
 
     def discard(self) -> None:
         """Delete the offer's file, so that no second device uses it. Raises OSError."""

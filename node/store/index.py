@@ -229,6 +229,10 @@ class Index:
         """Return whether an update has been merged. One that is waiting for its dependencies has not."""
         return body_name(body) in self._merged
 
+    def is_waiting(self, body: bytes) -> bool:
+        """Return whether an update has been received, and is waiting for its dependencies."""
+        return bool(self._waiting) and body_name(body) in self._waiting
+
     @property
     def waiting(self) -> int:
         """The number of updates that cannot be merged until earlier ones arrive."""

@@ -12,6 +12,8 @@ from pipeline.sealing.seal import RecordKey, expand, extract
 
 LABEL: Final = b"lucid/index/v1"
 KEY_ID_BYTES: Final = 8
+CONFIRMED_HOLDS: Final = 64
+"""So many holds of a session, the newest, are confirmed by name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +115,9 @@ class IndexEntry:
         if self.deletion is not None:
             return "late"
         confirmed = b"" if self.whereabouts is None else self.whereabouts.confirmed
-        return "confirmed" if any(hold_id(hold) in confirmed for hold in self.holds) else "requested"
+        # One is not enough: the recorder may have released that one already, and never heard of the others.
+        is_confirmed = all(hold_id(hold) in confirmed for hold in self.holds[-CONFIRMED_HOLDS:])
+        return "confirmed" if is_confirmed else "requested"
 
 
 def derive_key(master: bytes) -> tuple[bytes, RecordKey]:

@@ -172,7 +172,8 @@ def send_payouts(home, work, monkeypatch):
 def publish_index(home, work, _monkeypatch):
     annotations = Mock(pending_bodies=AsyncMock(return_value=[]), stirred=trio.Event())
     store = Mock(**{"peek.return_value": None})
-    return IndexSync(b"", Mock(), store, Mock(renew=work), annotations, Mock(), LOG, home.path)._publish_edits
+    unpaired = Mock(**{"next_beacon.return_value": None})
+    return IndexSync(b"", Mock(), store, Mock(renew=work), annotations, Mock(), unpaired, LOG, home.path)._publish_edits
 
 
 def save_evidence(home, work, monkeypatch):

@@ -2,14 +2,18 @@
 
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from consensus.ids import Millis, NodeId
 from node.cli import main
+from node.exits import UnavailableError
+from node.files.failures import load_failures
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.wallet.pairing import CODE_LETTERS, Cost, Offer, new_code, seal
@@ -154,3 +158,81 @@ def test_qr_code_text_pairs_and_existing_files_are_not_overwritten(
     assert typed("a", "pair", "offer", "--out", tmp_path / "offer")[0] == 2, "a file is there"
     assert typed("b", "pair", "devices")[1]["devices"] == []
     assert main(["--home", str(tmp_path / "nowhere"), "pair", "devices"]) == 3
+
+
+def accepted(typed: Typed, folder: Path, home: str, origin: str) -> tuple[int, Any, str]:
+    """Make an offer in one data directory, and accept it in another."""
+    (folder / "again").unlink(missing_ok=True)
+    (folder / "code").write_text(typed(origin, "pair", "offer", "--out", folder / "again")[1]["code"])
+    return typed(home, "pair", "accept", folder / "again", "--code-file", folder / "code")
+
+
+def states(typed: Typed, home: str) -> dict[str, str]:
+    return {row["name"]: row["state"] for row in typed(home, "pair", "devices")[1]["devices"]}
+
+
+def test_rotation_names_the_devices_and_an_offer_reconnects_them(
+    offered: dict[str, Any], typed: Typed, tmp_path: Path
+) -> None:
+    code, _, stderr = paired(typed, tmp_path, "laptop")
+    assert (code, "only through a network" in stderr) == (0, False)
+    assert typed("b", "keys", "rotate")[1]["reconnect"] == []
+    code, result, stderr = typed("laptop", "keys", "rotate")
+    assert (code, result["reconnect"], "no longer shared with desk" in stderr) == (0, ["desk"], True)
+    assert states(typed, "laptop") == {"desk": "behind", "laptop": "this"}
+    assert "the keys were rotated here" in load_failures(tmp_path / "laptop")["devices"]
+
+    vaults = {home: Home(tmp_path / home).vault.read_bytes() for home in ("a", "b", "laptop")}
+    for home, origin, sentence in (
+        ("laptop", "a", "this device has newer keys"),
+        ("b", "laptop", "never paired with"),
+        ("laptop", "laptop", "accept it on the other one"),
+    ):
+        code, _, stderr = accepted(typed, tmp_path, home, origin)
+        assert (code, sentence in stderr, (tmp_path / "again").exists()) == (2, True, True), stderr
+    assert vaults == {home: Home(tmp_path / home).vault.read_bytes() for home in vaults}
+
+    assert typed("a", "keys", "rotate")[0] == 0
+    before, offering = (unlock(Home(tmp_path / home), None) for home in ("a", "laptop"))
+    code, result, _ = accepted(typed, tmp_path, "a", "laptop")
+    assert (code, result["generations"], (tmp_path / "again").exists()) == (0, 3, False)
+    assert unlock(Home(tmp_path / "a"), None) == replace(before, masters=(*before.masters, offering.masters[-1]))
+
+
+def test_rotation_succeeds_although_the_devices_cannot_be_listed(typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
+    unreachable = Mock(side_effect=UnavailableError("the store is unreachable"))
+    monkeypatch.setattr("node.commands.storage.keys.devices_to_reconnect", unreachable)
+    code, _, stderr = typed("a", "keys", "rotate")
+    assert (code, "cannot be listed: the store is unreachable" in stderr) == (0, True)
+
+
+def test_no_offer_is_made_between_a_removal_and_the_rotation(
+    offered: dict[str, Any], typed: Typed, tmp_path: Path
+) -> None:
+    assert paired(typed, tmp_path, "laptop")[0] == 0
+    code, _, stderr = typed("laptop", "pair", "remove", "laptop")
+    assert (code != 0, "no other device is called laptop" in stderr) == (True, True)
+    code, result, stderr = typed("laptop", "pair", "remove", "Desk")
+    assert (code, result["needs_rotation"], "keys rotate" in stderr) == (0, True, True)
+    code, _, stderr = typed("laptop", "pair", "offer", "--out", tmp_path / "next")
+    assert (code, "keys rotate" in stderr, (tmp_path / "next").exists()) == (3, True, False)
+    assert typed("laptop", "keys", "rotate")[1]["reconnect"] == []
+    assert (states(typed, "laptop")["desk"], load_failures(tmp_path / "laptop")) == ("removed", {})
+    assert typed("laptop", "pair", "offer", "--out", tmp_path / "next")[0] == 0
+
+
+def test_deletion_without_a_daemon_names_the_other_devices(
+    offered: dict[str, Any], typed: Typed, tmp_path: Path
+) -> None:
+    assert paired(typed, tmp_path, "laptop")[0] == 0
+    (tmp_path / "input").write_bytes(b"frame" * 100)
+    session = typed("laptop", "record", "--input", tmp_path / "input")[1]["session"]
+    code, result, stderr = typed("laptop", "delete", session, "--yes")
+    assert (code, result["unheard"], "not heard from desk" in stderr) == (0, ["desk"], True)
+
+
+def test_pairing_without_a_network_says_that_it_needs_one(typed: Typed, tmp_path: Path) -> None:
+    offer = typed("a", "pair", "offer", "--out", tmp_path / "offer")
+    (tmp_path / "code").write_text(offer[1]["code"])
+    for code, _, stderr in (offer, paired(typed, tmp_path, "laptop"), typed("a", "pair", "devices")):
+        assert (code, "only through a network" in stderr) == (0, True)

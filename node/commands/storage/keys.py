@@ -13,7 +13,7 @@ from node.backup.passphrase import replace_passphrase
 from node.commands.backups.reminders import describe_login_start
 from node.commands.options import CommandParser, logged, not_logged
 from node.control.client import answers
-from node.exits import DONE, NO, ErrorId, UnavailableError, UsageError
+from node.exits import DONE, NO, CommandError, ErrorId, UnavailableError, UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home, passphrase_file
 from node.jobs.start_at_login import unlock_at_login
@@ -183,7 +183,11 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(
             f"Sessions are now recorded under master key {len(secrets.masters) - 1}. Older sessions keep their keys."
         )
-    devices = [] if args.account else devices_to_reconnect(home, secrets)
+    try:
+        devices = [] if args.account else devices_to_reconnect(home, secrets)
+    except CommandError as error:  # the rotation has happened, and must not be repeated for this
+        devices = []
+        console.warn(f"any paired device now needs the new key, but they cannot be listed: {error}")
     if devices:
         console.warn(
             f"labels, notes and holds are no longer shared with {', '.join(devices)}. For each that you have, run "

@@ -189,7 +189,7 @@ class SessionDeleter:
         """Apply the deletions made on the owner's other devices, and return the affected sessions."""
         done = []
         store = self.library.store
-        async for session in self.annotations.deleted_sessions():
+        for session in [session async for session in self.annotations.deleted_sessions()]:
             if store.peek(DELETIONS, (session,)) is not None or store.peek("sessions", (session,)) is None:
                 continue
             entry = await self.annotations.entry(session)

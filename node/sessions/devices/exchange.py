@@ -50,6 +50,12 @@ class DeviceExchange:
         self.on_observed()
         return beacon
 
+    async def recall(self, own_bodies: Sequence[bytes]) -> None:
+        """Adopt the removals in this device's own log, which a restore from an older copy has forgotten."""
+        for body in own_bodies:
+            if (beacon := read_beacon(self.roster.me, [body], self._library.secrets.masters[0])) is not None:
+                await self.roster.adopt_removals(beacon)
+
     def converse(self, beacon: Beacon, *, is_complete: bool) -> None:
         """Answer a device's question, and note its answer if all of its log has been merged."""
         if self.roster.state(beacon.node) is not PairingState.CONNECTED:

@@ -7,6 +7,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.files.failures import clear_failure, report_failure
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.devices.rescue import HeldReplicas
 from node.sessions.devices.roster import DeviceRoster
 from node.sessions.id_prefix import name_sessions
@@ -18,11 +19,9 @@ from node.sessions.records import has_recording, opened_at
 from node.sessions.summaries import TABLE as SUMMARIES
 from node.sessions.summaries import read_row
 from node.store.index import Index
-from node.store.index_entry import IndexEntry, Whereabouts, hold_id
+from node.store.index_entry import CONFIRMED_HOLDS, IndexEntry, Whereabouts, hold_id
 
 _BATCH: Final = 512
-_CONFIRMED_HOLDS: Final = 64
-"""So many holds of a session are confirmed by name. One is enough to protect it."""
 
 
 class HoldWatch:
@@ -90,12 +89,16 @@ class HoldWatch:
         Those were stored before this look at the deletions, and a stored hold prevents a deletion.
         """
         store, session = self._library.store, entry.session
+        if entry.holds and entry.deletion is None and (deletion := store.peek(DELETIONS, (session,))) is not None:
+            # The hold came before the cleanup, which would have announced the deletion and now waits for the release.
+            is_withheld = self._library.withholds_deletions()
+            return [] if is_withheld else [partial(Index.delete, session=session, deletion=deletion)]
         if not has_recording(store.peek, session) or store.peek(RECEIVED, (session,)) is not None:
             return []
         started = opened_at(store.peek("sessions", (session,)) or b"")
         summary = read_row((started, session), store.peek(SUMMARIES, (started, session)) or b"")
         length_ms = None if summary is None or summary.ended is None else max(0, summary.ended - started)
-        confirmed = b"".join(map(hold_id, entry.holds[:_CONFIRMED_HOLDS]))
+        confirmed = b"".join(map(hold_id, entry.holds[-CONFIRMED_HOLDS:]))
         whereabouts = Whereabouts(self._roster.me, name, length_ms, confirmed).to_bytes()
         if entry.dossier == whereabouts:
             return []

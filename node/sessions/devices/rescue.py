@@ -24,7 +24,7 @@ from node.sessions.index.metadata_archive import Dossier
 from node.sessions.library import SessionLibrary
 from node.sessions.received.keeping import Arrival, ReceivedSessions
 from node.sessions.received.rows import RECEIVED
-from node.sessions.records import has_recording, held_sessions
+from node.sessions.records import has_recording, held_sessions, load_one
 from node.store import Delete, Put
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.index_entry import IndexEntry
@@ -97,9 +97,12 @@ class HeldReplicas:
         store, session = self._store, entry.session
         rows = [row async for row in store.scan(CATALOG, ("rescued", session))]
         files = [Digest(bytes(key[2])) for key, _ in rows]  # type: ignore[arg-type]
-        if not files or has_recording(store.peek, session):
+        if not files:
             return
         if not entry.holds:
+            kept = await load_one(store, session, with_heads=False) if has_recording(store.peek, session) else None
+            if kept is not None:  # its chunks go when the deletion is applied here
+                files = sorted(set(files) - {chunk.file for chunk in kept.chunks})
             for file in files:
                 await trio.to_thread.run_sync(self._library.chunks.delete, file)
             await store.commit(

@@ -59,6 +59,8 @@ class KnownDevice(NamedTuple):
     removed: int = -1
     """The newest key at its removal."""
     is_rejecting: bool = False
+    is_removed_here: bool = False
+    """Whether the owner has removed it on this device, and accepted no newer key since."""
 
     def state(self, newest: int) -> PairingState:
         """Return its state, given the number of this vault's newest key."""
@@ -134,13 +136,21 @@ class DeviceRoster:
     async def confirm(self, node: NodeId) -> None:
         """Record that a device has the newest master key, because it has made the pairing offer with that key."""
         await self._save(node, self._row(node)._replace(proven=self._newest, shown=self._newest, has_other_key=False))
+        for other, row in self.known().items():  # a removed device may have got that key before its removal
+            if row.is_removed_here and row.removed < self._newest and row.state(self._newest) is PairingState.REMOVED:
+                await self._save(other, row._replace(removed=self._newest, is_removed_here=False))
 
-    async def remove(self, node: NodeId, generation: int | None = None) -> None:
-        """End a device's authority, as of a master key (default: the newest)."""
-        row = self._row(node)
-        await self._save(
-            node, row._replace(removed=max(row.removed, self._newest if generation is None else generation))
-        )
+    async def remove(self, node: NodeId) -> None:
+        """End a device's authority, on the owner's command."""
+        await self._save(node, self._row(node)._replace(removed=self._newest, is_removed_here=True))
+
+    async def adopt_removals(self, beacon: Beacon) -> None:
+        """End the authority of the devices that a beacon lists as removed."""
+        generations = {key_id(master): number for number, master in enumerate(self._masters)}
+        for removal in beacon.removed:
+            row, generation = self._row(removal.node), generations.get(removal.value, self._newest)
+            if removal.node != self.me:
+                await self._save(removal.node, row._replace(removed=max(row.removed, generation)))
 
     def removals(self) -> tuple[DeviceMention, ...]:
         """Return the removals for this device's beacon."""
@@ -158,12 +168,10 @@ class DeviceRoster:
             return
         row = self._row(node)
         shown = seen.shown if beacon is not None else max(seen.shown, row.proven)
-        await self._save(node, seen._replace(proven=max(row.proven, seen.proven), shown=shown, removed=row.removed))
+        seen = seen._replace(removed=row.removed, is_removed_here=row.is_removed_here)
+        await self._save(node, seen._replace(proven=max(row.proven, seen.proven), shown=shown))
         if beacon is not None and seen.proven == self._newest and await self.may_speak(node):
-            generations = {key_id(master): number for number, master in enumerate(self._masters)}
-            for removal in beacon.removed:
-                if removal.node != self.me:
-                    await self.remove(removal.node, generations.get(removal.value))
+            await self.adopt_removals(beacon)
 
     def _from_beacon(self, beacon: Beacon) -> KnownDevice:
         ours = [key_proof(master, beacon.node) for master in self._masters]

@@ -59,6 +59,8 @@ class Annotations:
         self._view = EntryRows(secrets.masters)
         self.key_ids = frozenset(map(key_id, secrets.masters))
         """The ids by which bodies name the master keys of this vault."""
+        self._interim_keys = tuple(KIND + key_id(master) for master in secrets.masters[1:-1])
+        """The starts of bodies under the keys that another connected device may lack."""
         self._index: Index | None = None
         self._sizes: dict[bytes, int] | None = None
         """The size of each row of the index by its name; None until the view has been checked."""
@@ -114,6 +116,12 @@ class Annotations:
         async with self._lock:
             await self._ensure_view()
             return (await self._load_index()).devices()
+
+    async def has_waiting(self, bodies: Iterable[bytes]) -> bool:
+        """Return whether one of the bodies is stored, but has no effect until an earlier one arrives."""
+        async with self._lock:
+            await self._ensure_view()
+            return any(map((await self._load_index()).is_waiting, bodies))
 
     def can_read(self, body: bytes) -> bool:
         """Return whether a message (`body`) is an index update encrypted under a master key of this vault."""
@@ -182,9 +190,7 @@ class Annotations:
     async def republish(self) -> None:
         """Queue the whole index under the newest key, for devices that lack one of the keys of its updates."""
         async with self._lock, self._transaction() as (index, rows):
-            whole = index.whole(as_merged=True)
-            rows.extend(body_rows([whole]) if len(whole) <= FOLDED_BYTES else _rows(TABLE, split(whole)))
-            rows.extend(row for part in split(whole) if len(whole) > FOLDED_BYTES for row in spool_rows(part))
+            rows.extend(_whole_rows(index))
         self.wake_log()
 
     def wake_log(self) -> None:
@@ -230,6 +236,14 @@ class Annotations:
             for body, _ in join([*await self._pieces(), *parts]) if parts else ():
                 if not index.is_redundant(body):
                     try_merge(index, body)
+            # Later edits build on these updates, so a device without their key would wait for them forever.
+            is_republished = (
+                not from_page and bool(index.devices()) and any(body.startswith(self._interim_keys) for body in new)
+            )
+            if is_republished:
+                rows.extend(_whole_rows(index))
+        if is_republished:
+            self.wake_log()
         return len(new)
 
     @asynccontextmanager
@@ -376,6 +390,14 @@ def read_index(masters: Sequence[bytes], pieces: Iterable[bytes]) -> Index:
 def body_rows(bodies: Sequence[bytes]) -> list[Put]:
     """Return the rows that store this device's new bodies, and queue them for the log and the catalog."""
     return [*_rows(TABLE, bodies), *_rows(OWED, bodies), *(row for body in bodies for row in spool_rows(body))]
+
+
+def _whole_rows(index: Index) -> list[Put]:
+    """Return the rows that store the whole index under the newest key, and queue it. A large one skips the log."""
+    whole = index.whole(as_merged=True)
+    if len(whole) <= FOLDED_BYTES:
+        return body_rows([whole])
+    return [*_rows(TABLE, split(whole)), *(row for part in split(whole) for row in spool_rows(part))]
 
 
 def _hold_changes(old: IndexEntry | None, new: IndexEntry | None) -> list[Put | Delete]:

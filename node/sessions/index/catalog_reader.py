@@ -139,7 +139,7 @@ class CatalogReader:
 
         Unless the device has proved that it has the newest master key, only updates under that key count.
 
-        Return how many were new, and whether all pages were read.
+        Return how many were new, and whether all pages were read and no update waits for an earlier one.
         """
         newest = KIND + key_id(self._secrets.masters[-1])
         takes_all = is_proven or len(self._secrets.masters) == 1
@@ -165,7 +165,7 @@ class CatalogReader:
                 continue
             taken += await merge(page.bodies, with_parts=True)
             await self._store.commit([Put(CATALOG, ("foreign", one.name), reading)])
-        return taken, is_complete
+        return taken, is_complete and not await self._annotations.has_waiting(bodies)
 
     async def _fetch(self, owner: NodeId, order: Place, holders: Holders) -> IndexPage | None:
         sought = FetchTarget(

@@ -124,6 +124,8 @@ class IndexSync:
             authors, self._changed = self._changed, set()
             incomplete = set[NodeId]()
             # First all beacons, because one of them may remove another device.
+            if authors:
+                await self._exchange.recall(await self._index.bodies())
             beacons = {
                 author: await self._exchange.observe(author, await self._index.bodies(author))
                 for author in sorted(authors)

@@ -21,12 +21,14 @@ async def test_missing_index_page_is_fetched_again_with_backoff(tmp_path, monkey
     async def scan(*_):
         yield ("entry", 0, PEER), b"key"
 
-    async def read_device(_author):
+    async def read_device(*_):
         attempts.append(trio.current_time())
         return 0, len(attempts) % 4 == 0
 
     reader = Mock(read_device=read_device)
-    sync = IndexSync(ME, Mock(), Mock(scan=scan), Mock(), Mock(key_ids=[b"key"]), reader, Mock(), tmp_path)
+    exchange = Mock(observe=AsyncMock(return_value=None), recall=AsyncMock(), roster=AsyncMock(has_proved_key=Mock()))
+    annotations = Mock(key_ids=[b"key"])
+    sync = IndexSync(ME, Mock(), Mock(scan=scan), AsyncMock(), annotations, reader, exchange, Mock(), tmp_path)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sync._merge_remote_edits)
         await trio.sleep(100)
