@@ -202,7 +202,7 @@ class Owner:
         raise AssertionError("the devices cannot be reconnected")
 
 
-@pytest.mark.parametrize("seed", [*range(8), *each_seed(100, 100, pytest.mark.long)])
+@pytest.mark.parametrize("seed", [*range(8), 101, *each_seed(102, 100, pytest.mark.long)])
 async def test_confirmed_hold_keeps_its_recording_and_devices_converge_or_say_why(seed, tmp_path, autojump_clock):
     async with three_devices(tmp_path, seed) as (world, devices):
         owner = Owner(world, seed)

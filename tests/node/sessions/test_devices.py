@@ -307,6 +307,21 @@ async def test_devices_that_rotated_separately_converge_after_one_offer_each(pai
         assert not device.failure(DEVICES_SPLIT)
 
 
+async def test_hold_under_a_key_that_only_one_device_still_has_reaches_the_others(paired, autojump_clock):
+    world, desk, laptop, pi, session = paired
+    backup = desk.backup()
+    await desk.rotate()
+    await pi.accept(desk)
+    await hold(desk, session)
+    await laptop.learn_from(desk)  # it stores the log, but cannot read the hold
+    await desk.restore(backup)
+    await laptop.rotate()
+    for device in desk, pi:
+        await device.accept(laptop)
+    await world.meet()
+    assert [await is_held(device, session) for device in world.devices] == [True] * 3
+
+
 async def test_removed_device_releases_no_hold_on_any_other(paired, autojump_clock):
     world, desk, laptop, pi, session = paired
     await hold(desk, session)
