@@ -101,8 +101,10 @@ def create_directory(directory: Path) -> None:
         raise DirectoryObjectStore(directory).write_error(error) from error
 
 
-def probe_destination(store: ObjectStore, *, append_only: bool) -> None:
-    """Write, list, read and delete an object, as a backup does."""
+def probe_destination(
+    store: ObjectStore, *, append_only: bool, alternative: str = "choose never to delete anything there"
+) -> None:
+    """Write, list, read and delete an object, as a backup does. `alternative` is the advice if deleting is refused."""
     name = f"{PROBE}-{os.urandom(8).hex()}"
     data = os.urandom(32)
     store.put(name, data)
@@ -115,4 +117,4 @@ def probe_destination(store: ObjectStore, *, append_only: bool) -> None:
         try:
             store.remove(name)
         except DeleteRefusedError as error:
-            raise UsageError(f"{error}: allow deleting, or choose never to delete anything there") from error
+            raise UsageError(f"{error}: allow deleting, or {alternative}") from error

@@ -148,13 +148,6 @@ def passphrase_from_others(option: str | None, what: str) -> bytes:
     raise UsageError(f"{what} requires a passphrase: give it in a file with --passphrase-file")
 
 
-def passphrase_of_file(option: str | None, what: str) -> bytes:
-    """Return the passphrase of a bundle for a command that also needs the vault's. Raises UsageError."""
-    if option is None and not sys.stdin.isatty():
-        raise UsageError("it has a passphrase: give that in a file with --playable-passphrase-file")
-    return passphrase_from_others(option, what)
-
-
 def unlock(home: Home, option: str | None) -> Secrets:
     """Unlock a node's vault. Raises UnavailableError for a wrong passphrase, and UsageError if none is available."""
     secrets = _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]

@@ -1,7 +1,6 @@
 """The `import` command: add someone's playable bundle to the library."""
 
 import argparse
-from functools import partial
 
 from node.commands.library.bundle_files import progress_lines
 from node.commands.options import CommandParser, logged
@@ -22,11 +21,12 @@ _OUTCOMES = {
 def run_import(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Import a bundle. Exit with 1 if it is damaged, or conflicts with the library."""
     from node.proofs.importing import ImportRequest, import_bundle  # too slow to import for `--help`
-    from node.wallet.passphrases import passphrase_of_file
+    from node.wallet.passphrases import read_other_passphrase
 
-    request = ImportRequest(
-        args.file, partial(passphrase_of_file, args.playable_passphrase_file, args.file), args.network
-    )
+    def passphrase() -> bytes:
+        return read_other_passphrase(args.playable_passphrase_file, "the file", "--playable-passphrase-file").encode()
+
+    request = ImportRequest(args.file, passphrase, args.network)
     with progress_lines(console) as progress:
         intake = import_bundle(NodeCaller(home, args.passphrase_file), request, progress=progress)
     session, recorder = intake.session.hex(), intake.recorder.hex()

@@ -23,7 +23,7 @@ NEEDS_NETWORK: Final = (
 )
 _STATES: Final = {
     "this": "this device",
-    "connected": "shares its changes",
+    "connected": "has the same key",
     "unheard": "not heard from yet",
     "behind": "NEEDS THE NEW KEY",
     "ahead": "HAS A NEWER KEY",

@@ -3,19 +3,18 @@
 import os
 import re
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from consensus.ids import SessionId
+from node.backup_destinations.connection import probe_destination
 from node.control.client import memory_file
-from node.exits import CommandError, ErrorId, NotFoundError, UnavailableError, UsageError, explain_os_errors
+from node.exits import CommandError, ErrorId, NotFoundError, UsageError, explain_os_errors
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home
 from node.home.layout import remove_tree
 from node.home.peer_names import PeerNames
-from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.archive.drop import open_store
 from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
 from node.sessions.read_home import open_for_reading, resolve_session
@@ -58,7 +57,9 @@ def add_link(home: Home, side: Side, request: LinkRequest) -> Counterpart:
     if any(fold_text(other.name) == fold_text(link.name) for other in links.readable(side) if other.key != link.key):
         raise UsageError(f"another key is called {link.name} already: choose another name", ErrorId.NAME_TAKEN)
     with memory_file(request.credentials) as fd:
-        _probe(home, replace(link, keys_file=f"/proc/self/fd/{fd}") if request.credentials else link)
+        tried = replace(link, keys_file=f"/proc/self/fd/{fd}") if request.credentials else link
+        with open_store(home, tried) as store:
+            probe_destination(store, append_only=False, alternative="choose another place")
     with explain_os_errors(f"{home.archive} cannot be written"):
         if request.credentials:
             file = links.keys_file(side, link.key)
@@ -108,19 +109,6 @@ def _checked_location(home: Home, location: str) -> str:
                 ErrorId.INSIDE_DATA_DIRECTORY,
             )
     return location
-
-
-def _probe(home: Home, link: Counterpart) -> None:
-    """Write, read and delete an object, as each side must."""
-    name, data = f"probe-{os.urandom(8).hex()}", os.urandom(32)
-    with open_store(home, link) as store:
-        store.put(name, data)
-        is_stored = False
-        with suppress(ObjectNotFoundError):
-            is_stored = name in store.names(name) and store.get(name) == data
-        store.remove(name)
-    if not is_stored:
-        raise UnavailableError(f"{link.location} did not return what was written to it: choose another place")
 
 
 def find_link(home: Home, wanted: str) -> tuple[Side, str]:
