@@ -16,6 +16,7 @@ from node.exits import CommandError, UnavailableError
 from node.home.layout import Journals
 from node.home.peer_names import PeerNames
 from node.sessions import calls
+from node.sessions.archive.links import DeliveryState
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.device_notes import device_in, device_of_open_session
 from node.sessions.index import entry_view
@@ -105,8 +106,7 @@ class ListedSession(TypedDict):
     hold_state: str | None
     stored_on: calls.SessionLocation | None
     received: ReceivedSession | None
-    archives: dict[str, bool] | None
-    """Whether each archive that is to get it has confirmed its delivery."""
+    archives: dict[str, DeliveryState] | None
     chain: calls.SessionAnchors | None
     former_networks: list[str] | None
     """The names of the networks that anchored it before the node moved, if there are any."""
@@ -295,7 +295,7 @@ def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: S
 
 def _add_origin(row: ListedSession, local: LocalSessions, reader: Reader | None) -> None:
     session = _id(row["session"])
-    row["archives"] = local.links.possible_holders([session]) if local.links.path.exists() else {}
+    row["archives"] = local.links.states(session) if local.links.path.exists() else {}
     if reader is not None:
         row["received"] = received_json(read_received(reader.get(RECEIVED, (session,))), local.names)
     if row["state"] == "open":

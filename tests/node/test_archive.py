@@ -79,10 +79,10 @@ def test_new_recordings_arrive_and_earlier_ones_only_on_request(computer, office
     session, data = ann.record()
     ann("label", session, "Payroll run")
     ann("archive", "send")
-    assert ann.rows()[session]["archives"] == {"Office": False}, "it is only in the drop"
+    assert ann.rows()[session]["archives"] == {"Office": "unconfirmed"}, "it is only in the drop"
     assert office("archive", "collect")["rounds"][0]["done"] == [session]
     exchange(ann, office)
-    assert ann.rows()[session]["archives"] == {"Office": True}
+    assert ann.rows()[session]["archives"] == {"Office": "delivered"}
     assert objects(drop) == []
     row = office.rows().pop(session)
     assert (row["label"], row["received"]["name"], office.content(session)) == ("Payroll run", "ann", data)
@@ -226,7 +226,7 @@ def test_a_missing_disk_is_reported_and_nothing_is_written_in_its_place(ann, off
     assert "connect its disk" in findings(ann, days=3)["delivery.stalled"]
     drop.with_name("away").rename(drop)
     exchange(ann, office)
-    assert ann.rows()[session]["archives"] == {"Office": True}
+    assert ann.rows()[session]["archives"] == {"Office": "delivered"}
 
 
 def test_a_later_timestamp_follows_and_a_restored_archive_gets_the_recording_again(ann, office, tmp_path):
@@ -252,6 +252,54 @@ def test_a_later_timestamp_follows_and_a_restored_archive_gets_the_recording_aga
     assert ArchiveLinks(ann.home.archive).sessions("changed", office.key) == []
 
 
+def test_a_restored_archive_gets_again_what_it_confirmed_after_its_backup(ann, office, tmp_path):
+    kept, _ = ann.record()
+    exchange(ann, office, 3)
+    (tmp_path / "disk").mkdir()
+    office("backup", "--to", tmp_path / "disk")
+    later, data = ann.record()
+    ann("delete", kept, "--yes")
+    exchange(ann, office, 3)
+    lost = office.home.path.rename(tmp_path / "lost")
+    office(
+        "backup",
+        "restore",
+        office.home.path,
+        "--from",
+        tmp_path / "disk",
+        "--keys",
+        lost / "vault",
+        "--replace-original",
+    )
+    exchange(ann, office, 5)
+    assert office.content(later) == data
+    assert office.rows()[kept]["received"]["source_deletion"]
+
+
+@pytest.mark.parametrize("is_mistyped", [False, True])
+def test_adding_a_removed_archive_again_delivers_what_was_waiting(is_mistyped, computer, office, drop):
+    ann = computer("ann")
+    ann("archive", "add", computer("other").key if is_mistyped else office.key, "--to", drop, "--name", "Office")
+    session, _ = ann.record()
+    ann("archive", "remove", "Office", "--yes")
+    assert "never confirmed 1 recording" in ann.errors
+    exchange(linked(ann, office, drop), office)
+    assert office.rows().keys() == {session}
+
+
+def test_a_recording_that_the_archive_has_deleted_is_not_called_delivered_again(ann, office):
+    session, _ = ann.record()
+    exchange(ann, office)
+    office("delete", session, "--yes")
+    ann("archive", "send", session, "--yes")
+    office("archive", "collect")
+    assert "does not take it again" in ann("archive", "send", code=1)["rounds"][0]["problem"]
+    assert (ann.rows()[session]["archives"], ann("archive", "send")["rounds"][0]["waiting"]) == (
+        {"Office": "deleted"},
+        0,
+    )
+
+
 def test_an_idle_round_reads_no_session(ann, office, monkeypatch):
     ann.record()
     exchange(ann, office, 3)
@@ -266,7 +314,7 @@ def test_a_bucket_is_a_drop(computer, office, tmp_path):
         ann = linked(computer("ann"), office, bucket.url, "--keys-file", tmp_path / "keys")
         session, data = ann.record()
         exchange(ann, office)
-    assert (office.content(session), ann.rows()[session]["archives"]) == (data, {"Office": True})
+    assert (office.content(session), ann.rows()[session]["archives"]) == (data, {"Office": "delivered"})
 
 
 def test_mistakes_in_the_set_up_name_their_cause(ann, office, computer, drop):

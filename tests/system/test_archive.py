@@ -91,6 +91,7 @@ async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit
         await page.send("/import", passphrase="not the passphrase")
         await page.says("This passphrase is wrong.")
         await page.send("/import", passphrase=PHRASE)
+        await page.says("Imported. Compare this fingerprint")
         await page.says("recorded by bob")
         async with signed_in(office, "auditor") as client:
             assert (await client.post("/import", content=bytes(100_000))).status_code == 403

@@ -158,9 +158,10 @@ def _lines(row: ListedSession, extent: SessionExtent | None, *, has_network: boo
     yield from _origin_lines(row)
     if has_network and (protection := row["protection"]) is not None and protection["backups"]:
         yield f"  {describe_protection(protection)}"
-    if (gone := row["deletion"]) is not None:
+    if (gone := row["deletion"]) is not None and not (row["received"] and row["received"]["source_deletion"] == gone):
         why = f": {gone['reason']}" if gone["reason"] else ""
-        yield f"  deleted at {format_local_time(gone['at'])} by its {gone['cause']}{why}"
+        by = f"this library's {gone['cause']}" if row["received"] else f"its {gone['cause']}"
+        yield f"  deleted at {format_local_time(gone['at'])} by {by}{why}"
     if row["missing"]:
         yield f"  {row['missing']} of {format_count(row['chunks'] or 0, 'chunk')} not on this disk"
     if row["owed"] and row["copies"]:
@@ -172,13 +173,15 @@ def _origin_lines(row: ListedSession) -> Iterator[str]:
     """Say where a session came from or is, and which archives have it."""
     if (received := row["received"]) is not None:
         yield f"  recorded by {received['name'] or received['recorder'][:12]}"
-        if (gone := received["source_deletion"]) is not None and row["deletion"] != gone:
-            yield f"  its recorder deleted the original at {format_local_time(gone['at'])}"
+        if (gone := received["source_deletion"]) is not None:
+            what = "it before it arrived" if row["deletion"] == gone else "the original"
+            why = f": {gone['reason']}" if gone["reason"] else ""
+            yield f"  its recorder deleted {what}, at {format_local_time(gone['at'])}{why}"
     if row["chunks"] is None and (where := row["stored_on"]) is not None:
         length = "" if where["length_ms"] is None else f", {clock(where['length_ms'] / 1000)} long"
         yield f"  recorded on {where['name'] or where['node'][:12]}{length}"
-    for name, is_delivered in (row["archives"] or {}).items():
-        yield f"  delivered to the archive {name}" if is_delivered else f"  not confirmed by the archive {name}"
+    words = {"delivered": "delivered to", "unconfirmed": "not confirmed by", "deleted": "deleted in"}
+    yield from (f"  {words[state]} the archive {name}" for name, state in (row["archives"] or {}).items())
 
 
 def _annotation_lines(row: ListedSession) -> Iterator[str]:

@@ -32,7 +32,7 @@ def _own_key(args: argparse.Namespace, home: Home) -> str:
 def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show this node's key, its archives and its sources."""
     state, key = archive_status(home), _own_key(args, home)
-    console.say(f"This node's key  {key}")
+    console.say(f"This node's key  {key}", f"  fingerprint  {fingerprint(bytes.fromhex(key))}")
     for row in state["archives"]:
         counts = f"{row['sessions']} delivered, {row['waiting']} waiting"
         console.say(f"Archive {row['name']}: {counts}", *_details(row))
@@ -48,8 +48,11 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _details(row: CounterpartStatus) -> Iterator[str]:
-    heard = f"last heard at {format_time(row['heard'])}" if row["heard"] else "not heard from yet"
-    yield f"  through {row['location']}, {heard}"
+    yield f"  fingerprint  {row['fingerprint']}"
+    if row["heard"]:
+        yield f"  through {row['location']}, last heard at {format_time(row['heard'])}"
+    else:
+        yield f"  through {row['location']}, not heard from yet: if that lasts, compare fingerprint and place there"
     if row["problem"]:
         yield f"  PROBLEM  {row['problem']}"
     if row["their_problem"]:
@@ -85,6 +88,8 @@ def add(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"  its fingerprint  {fingerprint(bytes.fromhex(link.key))}")
     key = _own_key(args, home)
     console.say(f"On the archive, run `lucid-node archive accept NAME {shell_word(key)} --from PLACE`.")
+    if owed := len(ArchiveLinks(home.archive).sessions("owed", link.key)):
+        console.say(f"It also gets {format_count(owed, 'recording')} that had not been delivered yet.")
     console.say("Earlier recordings stay here, unless you run `lucid-node archive send --all`.")
     _warn_if_not_running(home, console)
     return DONE
@@ -152,13 +157,18 @@ def remove(args: argparse.Namespace, home: Home, console: Console) -> int:
     from node.sessions.archive.manage import find_link, remove_link
 
     side, key = find_link(home, args.name)
-    if side == "to" and (owed := len(ArchiveLinks(home.archive).sessions("owed", key))):
+    owed = len(ArchiveLinks(home.archive).sessions("owed", key)) if side == "to" else 0
+    if owed:
         waiting = format_count(owed, "undelivered recording")
         question = f"Remove the archive, although retention may then delete {waiting}?"
         if not console.confirm(question, "nothing was changed", yes=args.yes):
             return NO
     obstacle = remove_link(home, side, key)
     console.say(f"Removed {args.name}. The recordings that were delivered stay in the archive.")
+    if owed:
+        console.warn(
+            f"it never confirmed {format_count(owed, 'recording')}: adding it again under its name delivers them"
+        )
     if obstacle:
         console.warn(f"this node's encrypted files may still be in the drop: {obstacle}")
     console.result({"key": key, "drop_cleared": not obstacle})

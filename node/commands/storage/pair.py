@@ -105,9 +105,7 @@ def accept(args: argparse.Namespace, home: Home, console: Console) -> int:
         lambda: passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm),
         force=args.force,
     )
-    console.say(
-        f"This device has the newest key of {opened.offer.name}. They catch up with each other once both nodes run."
-    )
+    console.say("This device has the newest key of the other. They catch up with each other once both nodes run.")
     discard_offer(opened, console)
     console.say(EXPORT_AGAIN)
     console.result({"paired_with": opened.offer.origin, "generations": len(secrets.masters)})

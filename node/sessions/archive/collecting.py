@@ -88,7 +88,7 @@ class _Collection:
                 problems.append(str(error))
         if incomplete:
             problems.append(f"{format_count(incomplete, 'delivery has', 'deliveries have')} not arrived completely yet")
-        drop.report(now(), join_problems(problems), self._damaged, HEARTBEAT_MS)
+        drop.report(now(), join_problems(problems), self._damaged, HEARTBEAT_MS, self._caller.home.keys_since())
         return RoundResult(self._link.name, tuple(self._added), incomplete, join_problems(problems))
 
     def _is_answered(self, name: str) -> bool:
@@ -97,7 +97,7 @@ class _Collection:
         if signed is None:
             return False
         receipt = unpack(DeliveryReceipt, signed.body)
-        return not receipt.has_recording or self._has(receipt.session)
+        return not (receipt.has_recording or receipt.is_deleted) or self._has(receipt.session)
 
     def _has(self, session: SessionId) -> bool:
         if not has_store(self._caller.home.store):
@@ -123,12 +123,13 @@ class _Collection:
         try:
             has_recording = self._import(parcel, verdict)
         except RemovedSessionError:
-            has_recording = True
+            return DeliveryReceipt(session, parcel.request, parcel.proofs, has_recording=False, is_deleted=True)
         except _IncompleteError:
             raise
         except CommandError as error:
             raise CheckFailedError(f"session {session.hex()[:12]} was refused: {error}") from error
-        return DeliveryReceipt(session, parcel.request, parcel.proofs, has_recording)
+        is_deleted = not has_recording and verdict.deletion is not None
+        return DeliveryReceipt(session, parcel.request, parcel.proofs, has_recording, is_deleted)
 
     def _import(self, parcel: Parcel, verdict: Verdict) -> bool:
         """Import a verified parcel, and return whether the library has its recording."""

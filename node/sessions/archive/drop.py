@@ -16,7 +16,7 @@ a program that copies it in both directions meets no conflict. An object that is
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
 
 from blake3 import blake3
@@ -74,7 +74,8 @@ class DeliveryReceipt:
     request: int
     proofs: Annotated[Digest, Size(32)]
     has_recording: bool
-    """Whether the archive has the recording, or has deleted it by its own decision."""
+    is_deleted: bool = False
+    """Whether the archive has the session as deleted, and so does not take it again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,8 @@ class DropReport:
     problem: Annotated[str, Most(4 * _PROBLEM_CHARACTERS)]
     damaged: Annotated[tuple[Annotated[str, Most(64)], ...], Most(_LISTED)] = ()
     """The objects that the other side should write again."""
+    installation: int = 0
+    """Changes when an archive is restored from a backup, and may lack what it has confirmed."""
 
 
 class _Direction(NamedTuple):
@@ -154,18 +157,14 @@ class DropAccess:
         content = self.get(name, PARCEL_BYTES_MAX if kind is Parcel else _SMALL_BYTES, own=own)
         return None if content is None else unpack(kind, content)
 
-    def report(self, now: Millis, problem: str, damaged: list[str], repeat_ms: int) -> None:
+    def report(self, now: Millis, problem: str, damaged: list[str], repeat_ms: int, installation: int = 0) -> None:
         """Write this side's report, if it differs from the one in the drop or that is older than `repeat_ms`."""
-        report = DropReport(now, problem[:_PROBLEM_CHARACTERS], tuple(damaged[:_LISTED]))
+        report = DropReport(now, problem[:_PROBLEM_CHARACTERS], tuple(damaged[:_LISTED]), installation)
         try:
             old = self.record(DropReport, REPORT, own=True)
         except MalformedError:
             old = None
-        if (
-            old is None
-            or (old.problem, old.damaged) != (report.problem, report.damaged)
-            or not 0 <= now - old.at < repeat_ms
-        ):
+        if old is None or replace(old, at=now) != report or not 0 <= now - old.at < repeat_ms:
             self.put(REPORT, pack(report))
 
 

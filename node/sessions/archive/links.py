@@ -5,7 +5,7 @@
     archive/from/KEY                a workstation that this node collects from (Counterpart)
     archive/owed/KEY/SESSION        empty: the archive has not confirmed this recording
     archive/changed/KEY/SESSION     empty: the session may have new anchors, timestamps or a deletion
-    archive/delivered/KEY/SESSION   the digest of the proofs that the archive has confirmed
+    archive/delivered/KEY/SESSION   the digest of the proofs that the archive has confirmed, or DELETED_THERE
     archive/rounds/SIDE-KEY         how the last round ended (Round)
     archive/keys/SIDE-KEY           a bucket's credentials that were entered in the web UI
 
@@ -15,7 +15,6 @@ A round reads only "owed" and "changed", so its cost does not grow with the hist
 import json
 import os
 import re
-from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -28,6 +27,8 @@ from pipeline import durable
 
 Side = Literal["to", "from"]
 Queue = Literal["owed", "changed", "delivered"]
+DeliveryState = Literal["unconfirmed", "delivered", "deleted"]
+DELETED_THERE: Final = b"deleted"
 _ID: Final = re.compile("[0-9a-f]{64}")
 
 
@@ -59,6 +60,7 @@ class Round:
     their_report: int = 0
     """The time that the other end's newest report states."""
     their_problem: str = ""
+    their_installation: int = 0
     prefix: str = ""
     """Where this node writes in the drop, so that its removal needs no keys."""
     scanned: str = ""
@@ -190,14 +192,21 @@ class ArchiveLinks:
         """Return the names of the archives that are waiting for a session."""
         return [self.name(key) for key in self.keys("to") if self.marker("owed", key, session).exists()]
 
-    def possible_holders(self, sessions: Collection[SessionId]) -> dict[str, bool]:
-        """Return the names of the archives that may have one of the sessions, and whether they have confirmed one."""
-        holders = {}
+    def states(self, session: SessionId) -> dict[str, DeliveryState]:
+        """Return how far a session has reached each present or former archive that was to get it, by name."""
+        states = dict[str, DeliveryState]()
         for key in (*self.keys("former"), *self.keys("to")):
-            for queue in ("owed", "delivered"):
-                if any(self.marker(queue, key, session).exists() for session in sessions):
-                    holders[self.name(key)] = queue == "delivered"
-        return holders
+            if (confirmed := self.confirmed(key, session)) is not None:
+                states[self.name(key)] = "deleted" if confirmed == DELETED_THERE else "delivered"
+            elif self.marker("owed", key, session).exists():
+                states[self.name(key)] = "unconfirmed"
+        return states
+
+    def confirmed(self, key: str, session: SessionId) -> bytes | None:
+        """Return what an archive last confirmed of a session, if anything."""
+        with suppress(FileNotFoundError):
+            return self.marker("delivered", key, session).read_bytes()
+        return None
 
 
 def _ids_in(folder: Path) -> list[str]:

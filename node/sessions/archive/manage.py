@@ -55,7 +55,10 @@ def add_link(home: Home, side: Side, request: LinkRequest) -> Counterpart:
     links = ArchiveLinks(home.archive)
     link = _checked(home, side, request)
     if any(fold_text(other.name) == fold_text(link.name) for other in links.readable(side) if other.key != link.key):
-        raise UsageError(f"another key is called {link.name} already: choose another name", ErrorId.NAME_TAKEN)
+        raise UsageError(
+            f"another key is called {link.name} already: choose another name, or if that key is wrong, remove it first",
+            ErrorId.NAME_TAKEN,
+        )
     with memory_file(request.credentials) as fd:
         tried = replace(link, keys_file=f"/proc/self/fd/{fd}") if request.credentials else link
         with open_store(home, tried) as store:
@@ -67,10 +70,19 @@ def add_link(home: Home, side: Side, request: LinkRequest) -> Counterpart:
             durable.replace(file, request.credentials)
             link = replace(link, keys_file=str(file))
         if side == "to" and link.key not in links.keys("to"):
-            remove_tree(links.path / "owed" / link.key)  # from before its removal
+            _take_over_waiting(links, link)
         links.save(side, link)
     PeerNames(home.names).set(link.key, link.name)
     return link
+
+
+def _take_over_waiting(links: ArchiveLinks, link: Counterpart) -> None:
+    """Queue what a removed archive of the same name never got, as after a mistyped key. Guests were told that name."""
+    for key in links.keys("former"):
+        if key != link.key and fold_text(links.name(key)) == fold_text(link.name):
+            for session in links.sessions("owed", key):
+                links.mark("owed", link.key, session)
+            remove_tree(links.path / "owed" / key)
 
 
 def _checked(home: Home, side: Side, request: LinkRequest) -> Counterpart:

@@ -31,7 +31,7 @@ from node.sessions.archive.drop import (
     Parcel,
     receipt_name,
 )
-from node.sessions.archive.links import Counterpart
+from node.sessions.archive.links import DELETED_THERE, Counterpart
 from node.sessions.archive.rounds import RoundResult, join_problems, run_rounds
 from node.sessions.archive.status import workstation_findings
 from node.sessions.calls import ANNOTATIONS, AnnotationsArguments
@@ -97,12 +97,13 @@ class _Delivery:
     def run(self, progress: Callable[[int, int], None]) -> RoundResult:
         drop = self._drop
         delivered, shipments = list[SessionId](), list[_Shipment]()
+        theirs = drop.record(DropReport, REPORT)
         if has_store(self._local.records.store):
             self._rescan_after_change()
+            self._ask_again_after_restore(theirs)
             delivered = [session for receipt in self._receipts() if (session := self._accept(receipt))]
             shipments = self._plan()
         wanted = {name: length for shipment in shipments for name, length in shipment.objects.items()}
-        theirs = drop.record(DropReport, REPORT)
         damaged = () if theirs is None else theirs.damaged
         for name in sorted(drop.ours, reverse=True):  # parcels before chunks, so that none lacks its chunks
             if name != REPORT and (name in damaged or name not in wanted):
@@ -133,6 +134,17 @@ class _Delivery:
                     links.mark("owed", key, session)
         links.save_round("to", key, replace(last, scanned=scanned), self._now())
 
+    def _ask_again_after_restore(self, report: DropReport | None) -> None:
+        """Have a restored archive confirm each session anew. Its receipts then say which recordings it has lost."""
+        links, key = self._links, self._link.key
+        last = links.last_round("to", key)
+        if report is None or report.installation == last.their_installation:
+            return
+        for session in links.sessions("delivered", key) if last.their_installation else ():
+            links.mark("changed", key, session)
+            links.mark("delivered", key, session, b"in doubt")
+        links.save_round("to", key, replace(last, their_installation=report.installation), self._now())
+
     def _receipts(self) -> Iterator[DeliveryReceipt]:
         """Yield the receipts for the parcels that are still in the drop. Any other may be a replay."""
         for parcel in [name for name in self._drop.ours if name.startswith(PARCELS)]:
@@ -149,6 +161,11 @@ class _Delivery:
         if receipt.has_recording:
             links.mark("changed", key, session)
             links.mark("delivered", key, session, receipt.proofs)
+        elif receipt.is_deleted:
+            links.mark("delivered", key, session, DELETED_THERE)
+            with open_for_reading(self._local.records) as reader:
+                if is_answer and has_recording(reader.get, session):
+                    self._problems.append(f"it has deleted session {session.hex()[:12]}, and does not take it again")
         elif not receipt.request:  # the archive has lost it, as after a restore from an older backup
             links.mark("owed", key, session)
             links.marker("delivered", key, session).unlink(missing_ok=True)
@@ -239,10 +256,7 @@ class _Delivery:
 
     def _is_confirmed(self, session: SessionId, proofs: Digest) -> bool:
         """Return whether the archive has these proofs of a session, or has nothing to which they could belong."""
-        try:
-            return self._links.marker("delivered", self._link.key, session).read_bytes() == proofs
-        except FileNotFoundError:
-            return True
+        return self._links.confirmed(self._link.key, session) in {proofs, DELETED_THERE, None}
 
     def _stop_watching(self, session: SessionId, *, is_complete: bool, is_deleted: bool) -> None:
         marker = self._links.marker("changed", self._link.key, session)

@@ -21,6 +21,7 @@ from node.sessions.received.rows import RECEIVED, SessionOrigin
 from node.sessions.records import WRITTEN, sessions_in
 from node.store.reading import has_store
 from node.text.console import format_count, format_time
+from pipeline.proofs.fingerprint import fingerprint
 
 STALL_MS: Final = 2 * DAY_MS
 """How long a closed recording may be undelivered, or a round may keep failing, before that is reported."""
@@ -40,6 +41,7 @@ class CounterpartStatus(TypedDict):
 
     name: str
     key: str
+    fingerprint: str
     location: str
     limit: int
     heard: int | None
@@ -86,6 +88,7 @@ def archive_status(home: Home) -> ArchiveStatus:
         return {
             "name": link.name,
             "key": link.key,
+            "fingerprint": fingerprint(bytes.fromhex(link.key)),
             "location": link.location,
             "limit": link.limit,
             "heard": last.heard or None,

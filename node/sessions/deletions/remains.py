@@ -55,9 +55,7 @@ def find_remains(
     for attempt in attempts:
         backups[attempt.where] = backups.get(attempt.where, attempt)._replace(until=attempt.until)
     remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *backups.values()]
-    for name, is_delivered in local.links.possible_holders(sessions).items():
-        what = "the recording" if is_delivered else "the recording, if it has been collected already"
-        remains.append(Remainder("archive", what, name, "until it is deleted there"))
+    remains += _in_archives(local, sessions)
     if is_restored(backup_state):
         where = "any backup destination that the restored snapshot did not list"
         remains.append(Remainder("unknown_backups", ENCRYPTED_COPY, where, "until you back up there again"))
@@ -88,6 +86,13 @@ def _until_confirmed(
     if names := sorted({session.hex()[:12] for copy in copies for session in copy.present}):
         what = f"{format_count(len(names), 'session')} ({', '.join(names)})"
         yield Remainder("unconfirmed", what, "the original's backups", until)
+
+
+def _in_archives(local: LocalSessions, sessions: Collection[SessionId]) -> Iterator[Remainder]:
+    states = {item for session in sessions for item in local.links.states(session).items() if item[1] != "deleted"}
+    for name in sorted({name for name, _ in states}):
+        what = "the recording" if (name, "delivered") in states else "the recording, if it has been collected already"
+        yield Remainder("archive", what, name, "until it is deleted there")
 
 
 def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator[Remainder]:

@@ -58,4 +58,4 @@ async def import_upload(request: Request, ask: DaemonClientDep) -> Response:
         await trio.to_thread.run_sync(file.flush)
         intake = await ask.run_in_thread(run, f"/proc/self/fd/{file.fileno()}")
     add_log_details(request, session=intake.session.hex())
-    return see_other(f"/sessions/{intake.session.hex()}")
+    return see_other(f"/sessions/{intake.session.hex()}?imported={intake.outcome}")

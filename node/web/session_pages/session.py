@@ -35,6 +35,7 @@ from node.web.rendering import page
 from node.web.request_log import add_log_details, logs, viewed_session
 from node.web.session_pages.descriptions import titles_of
 from pipeline.proofs.deletion import deletion_to_json
+from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.link_guests import event_incidents, link_participants
 from pipeline.proofs.manifest import Role
 from pipeline.proofs.policy import extract_policy, verify_policy
@@ -81,7 +82,7 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
             "former_networks": former.get(name),
         },
         "received": received_json(kept.received, PeerNames(home.names)),
-        "archives": ArchiveLinks(home.archive).possible_holders([opening.session]),
+        "archives": ArchiveLinks(home.archive).states(opening.session),
         "opening": opening,
         "manifest": manifest,
         "chunks": chunks,
@@ -105,6 +106,7 @@ async def show_session(
     if (elsewhere := await ask.run_in_thread(_elsewhere_values, request, wanted)) is not None:
         return page(request, "session_elsewhere.html", elsewhere)
     values = await ask.run_in_thread(_page_values, request, wanted)
+    values |= {"imported": request.query_params.get("imported", ""), "signer": fingerprint(values["opening"].identity)}
     name = values["row"]["session"]
     if Scope.WATCH in request.state.visitor.scopes and not values["deletion"]:
         try:

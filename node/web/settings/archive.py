@@ -15,6 +15,7 @@ from node.sessions.archive.links import ArchiveLinks, Side
 from node.sessions.archive.manage import LinkRequest, add_link, earlier_sessions, queue_sessions, remove_link
 from node.sessions.archive.status import archive_status
 from node.text import value_parsers
+from node.wallet.handover import to_identity
 from node.web.auth import OPERATOR, Form
 from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
@@ -39,7 +40,8 @@ async def show_archive(request: Request, ask: DaemonClientDep) -> Response:
 def _request(sent: Mapping[str, str]) -> LinkRequest:
     try:
         key = value_parsers.key(sent["key"])
-    except value_parsers.InvalidValueError:
+        to_identity(b"", bytes.fromhex(key))  # most typing errors give no public key
+    except (value_parsers.InvalidValueError, UsageError):
         raise field_error("key", translatable("Copy all 64 characters of the other computer's key.")) from None
     try:
         limit = value_parsers.size(sent["limit"], "gb") if sent["limit"].strip() else None
