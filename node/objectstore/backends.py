@@ -62,7 +62,7 @@ class DirectoryObjectStore:
     """An object store in a directory, for example on an external disk or a network share."""
 
     def __init__(self, root: Path, *, is_shared: bool = False) -> None:
-        """With `is_shared`, whoever may enter the directory can read the objects, whatever the umask."""
+        """With `is_shared`, whoever may enter the directory can read the objects, and removals are durable."""
         self._is_shared = is_shared
         self.root = root
         self.title = str(root)
@@ -143,7 +143,10 @@ class DirectoryObjectStore:
             raise kind(f"{self.root / name} cannot be removed: {self._reason(error)}") from error
 
     def _unlink(self, name: str) -> None:
-        (self.root / name).unlink(missing_ok=True)
+        if self._is_shared:
+            durable.remove(self.root / name)
+        else:
+            (self.root / name).unlink(missing_ok=True)
 
     def close(self) -> None:
         pass

@@ -24,9 +24,7 @@ from node.sessions.archive.rounds import RoundResult, join_problems, run_rounds
 from node.sessions.archive.sending import HEARTBEAT_MS
 from node.sessions.archive.status import source_totals
 from node.sessions.local_fallback import NodeCaller
-from node.sessions.read_home import open_for_reading
-from node.sessions.received.intake import IncomingSession, RemovedSessionError, take_in, verify_records
-from node.store.reading import has_store
+from node.sessions.received.intake import IncomingSession, RemovedSessionError, has_session, take_in, verify_records
 from node.text.console import format_count, size
 from pipeline.clock import wall_ms
 from pipeline.proofs.archive import DELETION, entries
@@ -97,13 +95,7 @@ class _Collection:
         if signed is None:
             return False
         receipt = unpack(DeliveryReceipt, signed.body)
-        return not (receipt.has_recording or receipt.is_deleted) or self._has(receipt.session)
-
-    def _has(self, session: SessionId) -> bool:
-        if not has_store(self._caller.home.store):
-            return False
-        with open_for_reading(self._caller.home.records) as reader:
-            return reader.get("sessions", (session,)) is not None
+        return not (receipt.has_recording or receipt.is_deleted) or has_session(self._caller, receipt.session)
 
     def _answer(self, name: str, receipt: DeliveryReceipt) -> None:
         body = pack(receipt)
@@ -136,7 +128,7 @@ class _Collection:
         assert verdict.opening is not None
         session, holder = verdict.opening.session, self._holder(verdict)
         needed = self._arrived_bytes(parcel, verdict)
-        is_new = not self._has(session)
+        is_new = not has_session(self._caller, session)
         if is_new and not parcel.has_recording and verdict.deletion is None:
             return False
         if is_new:

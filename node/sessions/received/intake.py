@@ -16,7 +16,7 @@ from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError, 
 from node.home.data_directory import Home
 from node.network_spec.membership import SOURCE_NETWORK, former_network_file, parse_network_file
 from node.network_spec.network_file import NetworkTerms, newer
-from node.sessions.calls import KEEP_RECEIVED
+from node.sessions.calls import ANNOTATIONS, KEEP_RECEIVED, AnnotationsArguments
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.index.metadata_archive import Dossier
@@ -89,6 +89,19 @@ def verify_records(bundle: memoryview) -> Verdict:
     return replace(verdict, faults=())
 
 
+def has_session(caller: NodeCaller, session: SessionId) -> bool:
+    """Return whether the library has a session's records. Raises CommandError."""
+    if not has_store(caller.home.store):
+        return False
+    try:
+        with open_for_reading(caller.home.records) as reader:
+            return reader.get("sessions", (session,)) is not None
+    except UnavailableError:  # a power cut during the first import leaves a store that only a writer completes
+        caller.ask(ANNOTATIONS, AnnotationsArguments(sessions=[]))
+    with open_for_reading(caller.home.records) as reader:
+        return reader.get("sessions", (session,)) is not None
+
+
 def take_in(caller: NodeCaller, incoming: IncomingSession, progress: Callable[[int, int], None]) -> Intake:
     """Add a session durably, or what the library lacks of it. Blocks; raises CommandError, and then adds nothing."""
     home, verdict = caller.home, incoming.verdict
@@ -97,14 +110,14 @@ def take_in(caller: NodeCaller, incoming: IncomingSession, progress: Callable[[i
     network = parse_network_file(incoming.network_file, "its network file")[1] if incoming.network_file else None
     level = _check_proofs(local, verdict, network)
     with explain_os_errors(f"{home.path} cannot be written"), importing(home.importing, session):
-        stored, stored_anchors = _stored_session(local, incoming)
+        stored, stored_anchors = _stored_session(caller, incoming)
         stored_level = "none"
         with suppress(CheckFailedError):  # they could not be checked when they came
             stored_level = _check_proofs(local, replace(verdict, anchors=stored_anchors, timestamps=None), network)
         is_better = _LEVELS.index(level) > _LEVELS.index(stored_level)
         chunks = local.open_chunks_with_quota()
         missing = [chunk for chunk in verdict.chunks if incoming.read and not chunks.has(chunk.file)]
-        with nullcontext() if stored else _undoing(local, chunks, session, missing):
+        with nullcontext() if stored else _undoing(caller, chunks, session, missing):
             _copy(chunks, incoming, missing, progress)
             is_changed = _add_timestamps(local, verdict) or bool(missing)
             if is_better or _has_news(stored, incoming):
@@ -146,7 +159,7 @@ def _check_proofs(local: LocalSessions, verdict: Verdict, network: NetworkTerms 
     return checks.anchored.level
 
 
-def _stored_session(local: LocalSessions, incoming: IncomingSession) -> tuple[SessionRecords | None, bytes | None]:
+def _stored_session(caller: NodeCaller, incoming: IncomingSession) -> tuple[SessionRecords | None, bytes | None]:
     """Return the library's records and anchors of the session. Raises CommandError if it must not be imported."""
     opening = incoming.verdict.opening
     assert opening is not None
@@ -155,8 +168,8 @@ def _stored_session(local: LocalSessions, incoming: IncomingSession) -> tuple[Se
             "this node recorded it: if it is lost, `lucid-node backup add-sessions` or `lucid-node restore` fetches it",
             ErrorId.IMPORT_OWN,
         )
-    stored, anchors = None, None
-    if has_store(local.records.store):
+    local, stored, anchors = LocalSessions.of(caller.home), None, None
+    if has_session(caller, opening.session):
         with open_for_reading(local.records) as reader:
             if (removal := deletion_of(reader, opening.session)) is not None:
                 raise RemovedSessionError(
@@ -177,19 +190,15 @@ def _stored_session(local: LocalSessions, incoming: IncomingSession) -> tuple[Se
 
 
 @contextmanager
-def _undoing(local: LocalSessions, chunks: ChunkFiles, session: SessionId, written: list[Chunk]) -> Iterator[None]:
+def _undoing(caller: NodeCaller, chunks: ChunkFiles, session: SessionId, written: list[Chunk]) -> Iterator[None]:
     """Remove the files of a new session if the block fails before its records are stored."""
     try:
         yield
     except BaseException:
-        is_stored = False  # a daemon may have committed them, and only its answer was lost
-        if has_store(local.records.store):
-            with open_for_reading(local.records) as reader:
-                is_stored = reader.get("sessions", (session,)) is not None
-        if not is_stored:
+        if not has_session(caller, session):  # a daemon may have committed them, and only its answer was lost
             for chunk in written:
                 chunks.delete(chunk.file)
-            local.timestamps.remove(session)
+            LocalSessions.of(caller.home).timestamps.remove(session)
         raise
 
 
