@@ -1,5 +1,6 @@
 """Import: add the recording in someone's playable bundle to the library."""
 
+import mmap
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -47,8 +48,8 @@ def import_bundle(caller: NodeCaller, request: ImportRequest, *, progress: Stage
             holder = _holder(caller, verdict, request.passphrase)
             sealed = {entry.name: entry.data for entry in entries(file.data)}
 
-            def read(chunk: Chunk) -> bytes:
-                data = bytes(sealed.get(chunk_name(chunk), b""))  # a copy, which cannot change after its check
+            def read(chunk: Chunk) -> memoryview:
+                data = _aligned_copy(sealed.get(chunk_name(chunk), b""))
                 release_pages(file.data)
                 return data
 
@@ -56,6 +57,13 @@ def import_bundle(caller: NodeCaller, request: ImportRequest, *, progress: Stage
         except CommandError as error:
             kind = next((kind for kind in (CheckFailedError, UsageError) if isinstance(error, kind)), UnavailableError)
             raise kind(f"{request.title or Path(request.file).name} was not imported: {error}") from error
+
+
+def _aligned_copy(data: bytes | memoryview) -> memoryview:
+    """Return a copy, which cannot change after its check, in whole pages, which are written without the page cache."""
+    pages = mmap.mmap(-1, len(data) or 1, flags=mmap.MAP_PRIVATE | getattr(mmap, "MAP_POPULATE", 0))
+    pages[: len(data)] = data
+    return memoryview(pages)[: len(data)]
 
 
 def _holder(caller: NodeCaller, verdict: Verdict, passphrase: Callable[[], bytes]) -> Recipient:

@@ -54,7 +54,7 @@ VARIABLES: Final = {
     "IDENTITY": r"identity +([0-9a-f]{64})",
     "BOOTSTRAP": r"(\w+@/onion3/\S+)",
     "INVITATION": r"lucid-node connect (\S{40,})",
-    "ARCHIVE_KEY": r"This node's key +([0-9a-f]{64})\nIt delivers to no archive",
+    "ARCHIVE_KEY": r"This node's key +([0-9a-f]{64})\n.*\nIt delivers to no archive",
     "WORKSTATION_KEY": r"archive accept NAME ([0-9a-f]{64})",
     "TOKEN": r"(?m)^ +([\w-]{43})$",
 }

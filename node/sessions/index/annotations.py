@@ -114,8 +114,7 @@ class Annotations:
     async def devices(self) -> list[Device]:
         """Return the owner's devices."""
         async with self._lock:
-            await self._ensure_view()
-            return (await self._load_index()).devices()
+            return (await self._load_index()).devices() if await self._ensure_view() else []
 
     async def has_waiting(self, bodies: Iterable[bytes]) -> bool:
         """Return whether one of the bodies is stored, but has no effect until an earlier one arrives."""

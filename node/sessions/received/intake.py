@@ -4,6 +4,7 @@ It runs in the caller's process, like a recorder. Only the commit needs the proc
 """
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from typing import Final, Literal, NamedTuple
@@ -55,7 +56,7 @@ class IncomingSession:
     """The result of `verify_records`."""
     holder: Recipient
     """Its secret, sealed to this node's identity."""
-    read: Callable[[Chunk], bytes] | None
+    read: Callable[[Chunk], bytes | memoryview] | None
     """Returns a sealed chunk. None if only the records are offered."""
     network_file: bytes = b""
     """The file of the network that anchored it, if it is at hand."""
@@ -211,21 +212,28 @@ def _copy(
     if read is None:
         return
     done, total = 0, sum(chunk.size for chunk in verdict.chunks)
-    batch = dict[Chunk, bytes]()
-    for chunk in verdict.chunks:
-        data = read(chunk)
-        if (reason := find_chunk_fault(verdict.opening, chunk, data)) is not None:
-            raise CheckFailedError(f"{chunk.name} was changed or damaged: {reason}", ErrorId.IMPORT_DAMAGED)
-        if chunk in wanted:
-            batch[chunk] = data
-        done += chunk.size
-        if done == total or sum(map(len, batch.values())) >= BATCH_BYTES:
-            try:
-                chunks.put_all((each.file, memoryview(sealed)) for each, sealed in batch.items())
-            except NoSpaceError as error:
-                raise UnavailableError(str(error), ErrorId.DISK_FULL) from error
-            batch.clear()
-        progress(done, total)
+    batch = dict[Chunk, bytes | memoryview]()
+    with ThreadPoolExecutor(1) as writer:  # one batch is written while the next is verified
+        writing = writer.submit(_store, chunks, {})
+        for chunk in verdict.chunks:
+            data = read(chunk)
+            if (reason := find_chunk_fault(verdict.opening, chunk, data)) is not None:
+                raise CheckFailedError(f"{chunk.name} was changed or damaged: {reason}", ErrorId.IMPORT_DAMAGED)
+            if chunk in wanted:
+                batch[chunk] = data
+            done += chunk.size
+            if done == total or sum(map(len, batch.values())) >= BATCH_BYTES:
+                writing.result()
+                writing, batch = writer.submit(_store, chunks, batch), {}
+            progress(done, total)
+        writing.result()
+
+
+def _store(chunks: ChunkFiles, batch: dict[Chunk, bytes | memoryview]) -> None:
+    try:
+        chunks.put_all((chunk.file, memoryview(sealed)) for chunk, sealed in batch.items())
+    except NoSpaceError as error:
+        raise UnavailableError(str(error), ErrorId.DISK_FULL) from error
 
 
 def _add_timestamps(local: LocalSessions, verdict: Verdict) -> bool:
