@@ -8,6 +8,7 @@ import pytest
 
 from consensus.ids import SessionId
 from node.alerts.rules import DAY_MS
+from node.health.check_home import check_state_files
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.archive import collecting, sending
 from node.sessions.archive.drop import CHUNKS, PARCELS, DropAccess
@@ -298,6 +299,22 @@ def test_a_recording_that_the_archive_has_deleted_is_not_called_delivered_again(
         {"Office": "deleted"},
         0,
     )
+
+
+def test_damaged_files_are_named_and_cost_no_recording(ann, office, drop):
+    exchange(ann, office)
+    network = office.home.source_networks / ("ab" * 32) / "network"
+    network.parent.mkdir(parents=True)
+    for machine in (ann, office):
+        files = [*machine.home.archive.glob("*/*"), *([network] if machine is office else [])]
+        for file in files:
+            file.write_text('{"limit": "much"')
+        named = " ".join(finding.mend for finding in check_state_files(machine.home))
+        assert [file for file in files if str(file) not in named] == []
+    session, data = ann.record()
+    assert "is damaged" in ann("archive", "send", code=1)["rounds"][0]["problem"]
+    exchange(linked(ann, office, drop), office)
+    assert office.content(session) == data
 
 
 def test_an_idle_round_reads_no_session(ann, office, monkeypatch):

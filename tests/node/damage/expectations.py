@@ -8,6 +8,18 @@ NOT_SWEPT = {
     "onion.socket": "a socket, which each daemon creates anew",
     "restoring": "it exists only until the directory is a data directory; tests/node/backup interrupts restores",
     "backups/trial-undecided": "only an unanswered restore has it; tests/node/backup/test_trial.py damages it",
+    **dict.fromkeys(
+        [
+            "archive",
+            "archive/from/*",
+            "archive/rounds/*",
+            "archive/to/*",
+            "networks.others",
+            "networks.others/*/network",
+        ],
+        "it needs a second node; tests/node/test_archive.py damages it",
+    ),
+    "importing": "it has files only during an import; tests/node/test_import.py kills one",
     "tor": "tor's own data directory",
     "tor-commands": "tor's own data directory",
 }
