@@ -61,7 +61,7 @@ from tests.pipeline.authorities import serving
 from tests.reservations import free_port
 from tests.system import installed_checks as checks
 from tests.system.booted import USER
-from tests.system.installation import ROOTS, Installation
+from tests.system.installation import ROOTS, SECOND, Installation
 from tests.system.publication import check_onion_responds
 from tests.system.servers import AS_OWNER, HOME, PHRASE
 from tests.system.waiting import COMMAND_POLL_S, awaited
@@ -388,6 +388,28 @@ def test_node_moves_to_a_new_onion_address(machine, private_tor):
     new, kept = machine.status(lambda status: len(status["addresses"]) == 2)["addresses"]
     assert kept == old
     trio.run(check_onion_responds, private_tor, new)
+
+
+@covers("job delivery", "job collection")
+def test_recordings_travel_both_ways_through_a_drop_of_two_users(machine):
+    def at_office(*words):
+        return run_command(machine.folder / "office", words)
+
+    office, service = at_office("init", "--insecure-plaintext-keys")["identity"], machine.status()["node"]
+    machine.run("install", "-d", "-m", "777", f"{SECOND}/drop")
+    drop = str(machine.path("/run/disks/Green/drop"))
+    at_office("archive", "add", service, "--to", drop)
+    at_office("archive", "accept", "service", service, "--from", drop)
+    received = at_office("record", "--input", "/etc/passwd")["session"]
+    at_office("archive", "send")
+    machine.lucid("archive", "add", office, "--to", f"{SECOND}/drop")
+    machine.lucid("archive", "accept", "office", office, "--from", f"{SECOND}/drop")
+    sent = machine.record()
+    machine.session(received, lambda row: row["state"] == "sealed" and not row["owed"])
+    machine.until("parcel", lambda: len([*Path(drop).glob("*/parcels/[!.]*")]) == 2)
+    assert at_office("archive", "collect")["rounds"][0]["done"] == [sent]
+    for name in ("archive", "office"):
+        machine.lucid("archive", "remove", name, "--yes")
 
 
 @covers("KeyApi")

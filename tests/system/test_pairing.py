@@ -57,7 +57,10 @@ async def test_offline_edits_of_paired_devices_merge_on_reconnect(folder: Path) 
     await typed(laptop, "note", session[:8], "seen on the way")
 
     async with running(desktop, laptop):
-        together = lambda row: row["label"] == "by the laptop" and row["legal_hold"] and row["notes"]  # noqa: E731
+
+        def together(row):
+            return row["label"] == "by the laptop" and row["hold_state"] == "confirmed" and row["notes"]
+
         assert await wait_for_annotations(desktop, together) == await wait_for_annotations(laptop, together)
         names = [len((await typed(home, "pair", "devices"))["devices"]) for home in (desktop, laptop)]
         assert names == [2, 2]
