@@ -3,26 +3,35 @@
 import errno
 import random
 import shutil
+from dataclasses import replace
 
 import pytest
 
 from consensus.ids import SessionId
+from consensus.records import pack
 from node.alerts.rules import DAY_MS
+from node.exits import CommandError
 from node.health.check_home import check_state_files
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.archive import collecting, sending
 from node.sessions.archive.drop import CHUNKS, PARCELS, DropAccess
 from node.sessions.archive.links import ArchiveLinks
 from node.sessions.archive.status import delivery_findings
+from node.sessions.calls import KEEP_RECEIVED
+from node.sessions.index.metadata_archive import Dossier
+from node.sessions.received.keeping import Arrival, ReceivedSessions
 from node.sessions.recording import recovery
+from node.sessions.records import Row
 from node.sessions.timestamps.files import TimestampFiles
 from node.store import reading
+from node.wallet.handover import to_identity
 from node.wallet.passphrases import unlock
 from pipeline.clock import wall_ms
 from pipeline.proofs.timestamps import MANIFEST
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.node.computers import computer
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
+from tests.pipeline.sessions import small
 
 __all__ = ["computer"]
 pytestmark = pytest.mark.component
@@ -123,6 +132,28 @@ def test_a_source_cannot_deliver_the_recording_of_another_node(ann, office, comp
         anns.put(anns.name(CHUNKS, bytes.fromhex(file.name)), file.read_bytes())
     assert "ann did not record it" in office("archive", "collect", code=1)["rounds"][0]["problem"]
     assert (office.rows(), objects(drop, "receipts")) == ({}, [])
+
+
+def test_a_source_cannot_delete_a_delivered_recording_under_the_name_of_another(ann, office):
+    ann.record()
+    exchange(ann, office)
+    made = small()
+    stolen = replace(made.chunks[0], file=bytes.fromhex(office.chunk_files()[0].name))
+    evidence = made.evidence()
+    records = Dossier(evidence.opening, evidence.manifest, (Row(stolen, ()),), (), ())
+    holder = to_identity(made.terms.secret, bytes.fromhex(office.key))
+    for arrival, cause in (
+        (Arrival(records, holder, source_deletion=b"signed", has_recording=False), "chunks of another session"),
+        (Arrival(records, holder, label="\x1b"), "label is invalid"),
+    ):
+        with pytest.raises(CommandError, match=cause):
+            office.caller.ask(
+                KEEP_RECEIVED,
+                {},
+                lambda opened, index, control: ReceivedSessions(opened.library, index, wall_ms).register(control),
+                file=pack(arrival),
+            )
+    assert len(office.rows()) == 1
 
 
 def test_an_old_receipt_does_not_confirm_a_new_delivery(ann, office, drop):

@@ -13,7 +13,7 @@ from consensus.ids import Millis, SessionId
 from consensus.records import Most, pack, unpack
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError
 from node.sessions import calls
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import metadata_archive
@@ -70,6 +70,8 @@ class ReceivedSessions:
                 raise UsageError(f"the file does not hold the records of a session: {error}") from error
         try:
             await self.keep(arrival, await self._records_of_stranger(arrival))
+        except ValueError as error:
+            raise UsageError(f"its label is invalid: {error}") from error
         except (NoSpaceError, OSError, CommitConflictError) as error:
             raise UnavailableError(str(error)) from error
         return {}
@@ -119,6 +121,9 @@ class ReceivedSessions:
         await trio.to_thread.run_sync(self._library.allow_received)
         rows = metadata_archive.rows(replace(arrival.records, placements=()), session)
         if not arrival.has_recording:
+            # No chunk has shown that it belongs to this session, and backups erase those of a deleted one.
+            if any(self._library.store.peek(row.table, row.key) is not None for row in rows if row.table == "files"):
+                raise CheckFailedError("it lists the chunks of another session", ErrorId.IMPORT_CONFLICT)
             without_files = [row for row in rows if row.table != "files"]
             return [*without_files, Put(DELETIONS, (session,), arrival.source_deletion, ABSENT)]
         if arrival.label:  # first, because a repeated delivery of a stored session does not copy the label again
