@@ -10,6 +10,7 @@ from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
 from node.control.client import ask
+from node.exits import CommandError
 from node.health import check_home as at_home
 from node.health.calls import STATUS
 from node.home.data_directory import Home
@@ -53,8 +54,15 @@ def keys(home: Home) -> dict[str, object]:
         "findings": [*at_home.vault(home), *at_home.check_restore_test(home)],
         "services": _services(home),
         "is_remembered": is_remembered(home),
-        "devices": devices_to_reconnect(home),
+        "devices": _paired_devices(home),
     }
+
+
+def _paired_devices(home: Home) -> list[str]:
+    try:
+        return devices_to_reconnect(home)
+    except CommandError:  # the keys must stay within reach while the session index is not
+        return []
 
 
 def _services(home: Home) -> list[str]:

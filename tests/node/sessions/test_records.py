@@ -41,7 +41,7 @@ class Rows:
 
 
 async def snapshot_of(store: MemoryStore) -> Rows:
-    tables = ("sessions", "chunks", "files", "heads", "manifests", "summaries")
+    tables = ("sessions", "chunks", "files", "heads", "manifests", "summaries", "received")
     return Rows({table: [row async for row in store.scan(table)] for table in tables})
 
 
