@@ -1,12 +1,11 @@
 """Import: add the recording in someone's playable bundle to the library."""
 
-import mmap
+import os
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
-from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, explain_os_errors
 from node.files.input_files import read_input
 from node.network_spec.network_file import FILE_BYTES_MAX
 from node.proofs.exhibit_input import release_pages
@@ -40,8 +39,9 @@ def import_bundle(caller: NodeCaller, request: ImportRequest, *, progress: Stage
     """Verify a playable bundle, and add its session to the library. Blocks; raises CommandError."""
     caller.home.check()
     network = read_input(request.network, FILE_BYTES_MAX, "network file") if request.network else b""
-    with open_bundle_file(str(request.file)) as (_name, file):
+    with open_bundle_file(str(request.file)) as (name, file):
         try:
+            version = _version(name)
             if file.problem is not None:
                 raise CheckFailedError(file.problem, ErrorId.IMPORT_NOT_PLAYABLE)
             verdict = verify_records(file.data)
@@ -49,21 +49,25 @@ def import_bundle(caller: NodeCaller, request: ImportRequest, *, progress: Stage
             sealed = {entry.name: entry.data for entry in entries(file.data)}
 
             def read(chunk: Chunk) -> memoryview:
-                data = _aligned_copy(sealed.get(chunk_name(chunk), b""))
-                release_pages(file.data)
-                return data
+                return sealed.get(chunk_name(chunk), memoryview(b""))
 
-            return take_in(caller, IncomingSession(verdict, holder, read, network), partial(progress, "imported"))
+            def after_batch(done: int, total: int) -> None:
+                # Chunks are checked and then written from the file's own pages. A private copy would double the time.
+                if _version(name) != version:
+                    raise UnavailableError("it has changed during the import: wait until it is complete, and try again")
+                release_pages(file.data)
+                progress("imported", done, total)
+
+            return take_in(caller, IncomingSession(verdict, holder, read, network), after_batch)
         except CommandError as error:
             kind = next((kind for kind in (CheckFailedError, UsageError) if isinstance(error, kind)), UnavailableError)
             raise kind(f"{request.title or Path(request.file).name} was not imported: {error}") from error
 
 
-def _aligned_copy(data: bytes | memoryview) -> memoryview:
-    """Return a copy, which cannot change after its check, in whole pages, which are written without the page cache."""
-    pages = mmap.mmap(-1, len(data) or 1, flags=mmap.MAP_PRIVATE | getattr(mmap, "MAP_POPULATE", 0))
-    pages[: len(data)] = data
-    return memoryview(pages)[: len(data)]
+def _version(name: str) -> tuple[int, int]:
+    with explain_os_errors(f"{name} cannot be read"):
+        status = os.stat(name)
+    return status.st_size, status.st_ctime_ns
 
 
 def _holder(caller: NodeCaller, verdict: Verdict, passphrase: Callable[[], bytes]) -> Recipient:

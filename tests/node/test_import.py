@@ -163,6 +163,19 @@ def made_records(made):
     )
 
 
+def test_a_file_that_changes_between_the_check_and_the_copy_is_refused(lead, bundle, monkeypatch):
+    put_all = intake.ChunkFiles.put_all
+
+    def change_first(files, chunks):
+        with bundle[0].open("ab") as file:
+            file.write(b"more")
+        put_all(files, chunks)
+
+    monkeypatch.setattr(intake.ChunkFiles, "put_all", change_first)
+    assert "changed during the import" in lead("import", bundle[0], code=3)["error"]
+    assert leaves_nothing(lead)
+
+
 def test_a_full_disk_leaves_nothing(lead, bundle, monkeypatch):
     put_all, calls = intake.ChunkFiles.put_all, []
 

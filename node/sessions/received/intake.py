@@ -3,7 +3,7 @@
 It runs in the caller's process, like a recorder. Only the commit needs the process that owns the store (keeping.py).
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
@@ -41,6 +41,8 @@ from pipeline.stores import NoSpaceError
 
 BATCH_BYTES: Final = 4 << 20
 """Small chunks are synced together until they have this size."""
+_WORKERS: Final = 4
+"""Batches in progress at once: some are verified while others wait for the disk."""
 _LEVELS: Final = ("none", "unchecked", "witnessed", "final")
 
 
@@ -207,33 +209,36 @@ def _copy(
     chunks: ChunkFiles, incoming: IncomingSession, missing: list[Chunk], progress: Callable[[int, int], None]
 ) -> None:
     """Verify every offered chunk, and store the missing ones."""
-    verdict, read, wanted = incoming.verdict, incoming.read, set(missing)
-    assert verdict.opening is not None
+    opening, read, wanted = incoming.verdict.opening, incoming.read, set(missing)
+    assert opening is not None
     if read is None:
         return
-    done, total = 0, sum(chunk.size for chunk in verdict.chunks)
-    batch = dict[Chunk, bytes | memoryview]()
-    with ThreadPoolExecutor(1) as writer:  # one batch is written while the next is verified
-        writing = writer.submit(_store, chunks, {})
-        for chunk in verdict.chunks:
-            data = read(chunk)
-            if (reason := find_chunk_fault(verdict.opening, chunk, data)) is not None:
+
+    def copy(batch: list[Chunk]) -> int:
+        sealed = {chunk: read(chunk) for chunk in batch}
+        for chunk, data in sealed.items():
+            if (reason := find_chunk_fault(opening, chunk, data)) is not None:
                 raise CheckFailedError(f"{chunk.name} was changed or damaged: {reason}", ErrorId.IMPORT_DAMAGED)
-            if chunk in wanted:
-                batch[chunk] = data
-            done += chunk.size
-            if done == total or sum(map(len, batch.values())) >= BATCH_BYTES:
-                writing.result()
-                writing, batch = writer.submit(_store, chunks, batch), {}
-            progress(done, total)
-        writing.result()
+        try:
+            chunks.put_all((chunk.file, memoryview(data)) for chunk, data in sealed.items() if chunk in wanted)
+        except NoSpaceError as error:
+            raise UnavailableError(str(error), ErrorId.DISK_FULL) from error
+        return sum(chunk.size for chunk in batch)
+
+    done, total = 0, sum(chunk.size for chunk in incoming.verdict.chunks)
+    with ThreadPoolExecutor(_WORKERS) as pool:  # after a failure, `map` cancels the batches that have not begun
+        for copied in pool.map(copy, _batches(incoming.verdict.chunks)):
+            progress(done := done + copied, total)
 
 
-def _store(chunks: ChunkFiles, batch: dict[Chunk, bytes | memoryview]) -> None:
-    try:
-        chunks.put_all((chunk.file, memoryview(sealed)) for chunk, sealed in batch.items())
-    except NoSpaceError as error:
-        raise UnavailableError(str(error), ErrorId.DISK_FULL) from error
+def _batches(chunks: Sequence[Chunk]) -> Iterator[list[Chunk]]:
+    batch, size = list[Chunk](), 0
+    for chunk in chunks:
+        batch.append(chunk)
+        size += chunk.size
+        if size >= BATCH_BYTES or chunk is chunks[-1]:
+            yield batch
+            batch, size = [], 0
 
 
 def _add_timestamps(local: LocalSessions, verdict: Verdict) -> bool:
