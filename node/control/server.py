@@ -132,12 +132,10 @@ class ControlServer:
         with trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
             if path.exists() and stat.S_ISSOCK(path.lstat().st_mode):
                 path.unlink()
+            # The file takes the socket's mode. A umask would also apply to what other tasks create meanwhile.
+            os.fchmod(listener.fileno(), 0o600)
             with short_socket_path(path) as name:
-                before = os.umask(0o177)
-                try:
-                    await listener.bind(name)
-                finally:
-                    os.umask(before)
+                await listener.bind(name)
             listener.listen(CONNECTIONS_MAX)
             try:
                 await self.serving.run(trio.SocketListener(listener), self._serve_connection, task_status=task_status)

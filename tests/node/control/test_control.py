@@ -48,6 +48,23 @@ async def test_request_gets_a_response_with_bytes_as_hex(tmp_path: Path) -> None
     assert not (tmp_path / "control").exists()
 
 
+async def test_directories_that_other_tasks_make_during_the_start_can_be_entered(tmp_path: Path) -> None:
+    modes = set()
+
+    async def make_directories() -> None:
+        while True:
+            (tmp_path / "made").mkdir(mode=0o700)
+            modes.add((tmp_path / "made").stat().st_mode & 0o777)
+            (tmp_path / "made").rmdir()
+            await trio.lowlevel.checkpoint()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(make_directories)
+        async with served(tmp_path, echo=echo):
+            nursery.cancel_scope.cancel()
+    assert modes == {0o700}
+
+
 async def test_path_longer_than_a_socket_address_is_reachable(tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 100) / ("e" * 100)
     deep.mkdir(parents=True)
