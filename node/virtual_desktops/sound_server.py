@@ -14,7 +14,7 @@ import trio
 
 from pipeline.child import child
 from pipeline.patience import move_on_when_stalled
-from pipeline.sources.sound import NoSoundError
+from pipeline.sources.sound import NoSoundError, has_output
 from pipeline.system_packages import install_command
 
 START_S: Final = 15.0
@@ -58,6 +58,8 @@ async def sound_server(directory: Path) -> AsyncIterator[str]:
             if not await _wait_for(socket):
                 reason = log.read_text(encoding="utf-8", errors="replace").strip().rpartition("\n")[2]
                 raise NoSoundError(f"{program} did not start within {START_S:g} s: {reason or 'try again'}")
+        if not await _wait_for_output(socket):
+            raise NoSoundError(f"the sound server has no output after {START_S:g} s: try again")
         yield str(socket)
 
 
@@ -79,5 +81,15 @@ async def _wait_for(socket: Path) -> bool:
             with suppress(OSError):
                 async with await trio.open_unix_socket(socket):
                     return True
+            await trio.sleep(0.05)
+    return False
+
+
+async def _wait_for_output(socket: Path) -> bool:
+    """Wait until programs can play. PipeWire listens, but refuses them, until WirePlumber has started."""
+    with move_on_when_stalled(START_S):
+        while True:
+            if await has_output(str(socket)):
+                return True
             await trio.sleep(0.05)
     return False

@@ -273,6 +273,12 @@ async def listen(
     await out.close()
 
 
+async def has_output(address: str) -> bool:
+    """Return whether a sound server has a default output to which streams can connect."""
+    done = await trio.run_process(_listener(address, "desktop"), capture_stdout=True, capture_stderr=True, check=False)
+    return bool(done.stdout)
+
+
 async def check(address: str, source: str) -> str:
     """Check that a source delivers sound, and return the device to record. Raises NoSoundError.
 

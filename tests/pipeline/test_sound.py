@@ -265,6 +265,14 @@ async def test_recording_follows_the_default_output(hidden, tmp_path, monkeypatc
         stop.set()
 
 
+@pytest.mark.system
+@pytest.mark.real_start
+async def test_private_server_has_its_output_as_soon_as_it_has_started(tmp_path):
+    for _ in range(3):
+        async with sound_server(tmp_path) as address:
+            assert (await pactl(address, "get-default-sink")).strip() == "desk"
+
+
 async def test_missing_server_never_asks_for_pulseaudio(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", "")
     with pytest.raises(NoSoundError, match=r" pipewire wireplumber$"):
