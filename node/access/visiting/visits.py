@@ -3,7 +3,7 @@
 import secrets
 import signal
 import socket
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -208,6 +208,8 @@ class Visits:
         self.reserve = RescueReserve(home)
         self._locks = ScreenLocks()
         self._unsealed = set[DeviceSession]()
+        self._opening = defaultdict[str, trio.Lock](trio.Lock)
+        """A device's sessions open in turn. One that opened after its successor would take the display from it."""
         self._closing = ""
         self.on_drop: Callable[[], None] = lambda: None
         """Called when a running visit loses its last connection."""
@@ -338,26 +340,27 @@ class Visits:
                 is_taken_over = visit.application is not None
                 with trio.move_on_after(START_S) as starting:
                     virtual = None if login else await self._virtual_desktop(visit)
-                    if visit.ending:
-                        return
-                    order = VisitOrder(
-                        visit.device,
-                        keys=str(keys),
-                        address=visit.address,
-                        secret=visit.secret,
-                        listener=fd,
-                        gateway=self._port,
-                        notice=notice[:400],
-                        rescue=visit.rescue,
-                        locker=locker,
-                        since=virtual.since if virtual else None,
-                        application=virtual.application if virtual else "",
-                        taken_over=is_taken_over,
-                        variables=virtual.variables if virtual else login or {},
-                    )
-                    await channel.send(order)
-                    opened = await expect_message(channel, "the recorder has crashed", VisitSession)
-                    visit.session, visit.rescue = opened.session, opened.rescue
+                    async with self._opening[visit.device.id]:
+                        if visit.ending:
+                            return
+                        order = VisitOrder(
+                            visit.device,
+                            keys=str(keys),
+                            address=visit.address,
+                            secret=visit.secret,
+                            listener=fd,
+                            gateway=self._port,
+                            notice=notice[:400],
+                            rescue=visit.rescue,
+                            locker=locker,
+                            since=virtual.since if virtual else None,
+                            application=virtual.application if virtual else "",
+                            taken_over=is_taken_over,
+                            variables=virtual.variables if virtual else login or {},
+                        )
+                        await channel.send(order)
+                        opened = await expect_message(channel, "the recorder has crashed", VisitSession)
+                        visit.session, visit.rescue = opened.session, opened.rescue
                 if starting.cancelled_caught:
                     raise _NoDesktopError(_NO_START)
                 await self._follow(visit, channel, is_virtual=login is None)

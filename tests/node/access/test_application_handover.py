@@ -142,6 +142,32 @@ async def test_new_sign_in_finds_the_unsaved_work_and_both_recordings_say_so(tmp
     assert [KEPT_NOTE in await verified(home, visitor.guest.session) for visitor in (first, second)] == [False, True]
 
 
+@pytest.mark.usefixtures("walls")
+async def test_replaced_visit_that_starts_slowly_does_not_end_its_successor(tmp_path, monkeypatch):
+    home = new_home(tmp_path / "home")
+    added, files, _ = editor_device(home)
+    python_command, send = visits.python_command, visits.ChildChannel.send
+    is_ordered = trio.Event()
+
+    async def note_order(channel, message):
+        await send(channel, message)
+        if isinstance(message, visits.VisitOrder):
+            is_ordered.set()
+
+    async with running(home) as machine:
+        async with entered(machine, added) as first:
+            await shell(first, files, "work=unsaved; echo")
+        with monkeypatch.context() as patch:
+            slowly = ["sh", "-c", 'sleep 4; exec "$@"', "sh"]
+            patch.setattr(visits, "python_command", lambda *words: [*slowly, *python_command(*words)])
+            patch.setattr(visits.ChildChannel, "send", note_order)
+            await machine.sign_in(added)
+            await is_ordered.wait()
+        async with entered(machine, added) as last:
+            await awaited("end of the replaced visits", lambda: len(machine.listener.visits._unsealed) == 1)
+            assert await shell(last, files, "echo $work") == "unsaved"
+
+
 @pytest.mark.long
 @pytest.mark.usefixtures("walls")
 async def test_other_device_lost_right_and_locked_account_get_no_running_application(tmp_path, monkeypatch):
