@@ -4,6 +4,7 @@ from typing import Final
 
 from node.access.desktops.login_desktop import PORTAL_CONSENT
 from node.access.devices import ACCESS_RECORD, LOST_ACCESS_RECORD
+from node.accounts.account_names import ACCOUNT_OWNERS
 from node.admin_log.files import PERMANENT_LOG
 from node.alerts import ALERT
 from node.alerts.desktop import SHOWN_ALERTS
@@ -72,6 +73,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     LAST_CHECK,
     READ_TIMES,
     DUE_PERIODS,
+    ACCOUNT_OWNERS,
     EXTRA_TORRC,
     FAILED_CHECKS,
     FAILURE,

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from consensus.ids import NodeId
+from node.accounts.owner_watch import watch_owners
 from node.accounts.sweep_api import SweepApi
 from node.accounts.transfer_api import TransferApi
 from node.chain.follower import Chain
@@ -87,6 +88,7 @@ class ChainFeature:
         now = context.host.clock.now
         accounts = anchoring.outboxes
         self._chain = chain
+        self._watch_owners = partial(watch_owners, chain, accounts, opened.home.payrolls)
         self._admission = RegistrationProver(context.host, context.network, context.me, context.log)
         self._sync = SyncFeature(context, chain)
         history = anchoring.old_blocks = self._sync.history
@@ -109,6 +111,7 @@ class ChainFeature:
         await tasks.nursery.start(self._chain.run)
         tasks.keep("admission", self._admission.run)
         tasks.keep("history", self._prune)
+        tasks.keep("account owners", self._watch_owners)
         tasks.keep("saved anchors", self._saver.run)
         await self._sync.start(tasks)
 

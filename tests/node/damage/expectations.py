@@ -67,6 +67,7 @@ UNREPORTED = {
     _removed("backups/copies/* payrolls/cashbook/* payrolls/received payrolls/due* payrolls/N.payroll"): (
         "fetched or calculated again when it is needed"
     ),
+    _removed("payrolls/members"): "written again from the chain; only former members are then shown without a name",
     _removed("backups/ backups/named-destinations backups/receipts/* backups/written-N drill"): (
         "the same as after a restore or an upgrade; `doctor` asks for the backup or the test that is then due"
     ),

@@ -33,7 +33,7 @@ from node.wallet.passphrases import public_node_id
 PAYOUT_FILES = "1.payroll 1.taken 1-2.batch inbox/1.batch signed/1.batch requests/a.wish cashbook/a/1.page"
 REMOVABLE = [
     *("since", "node-id", "eras/seed", "contacts", "contacts.invited", "traffic", "updates", f"names/{'a' * 64}"),
-    *("onion", "rpc.onion", "web.onion", "payrolls/due", "payrolls/received", "payrolls/stages"),
+    *("onion", "rpc.onion", "web.onion", "payrolls/due", "payrolls/members", "payrolls/received", "payrolls/stages"),
     *(f"payrolls/{name}" for name in PAYOUT_FILES.split()),
 ]
 
