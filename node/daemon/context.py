@@ -19,6 +19,7 @@ from node.chain.follower import TOPIC, Chain
 from node.chain.outbox import Outbox
 from node.control.server import ControlServer
 from node.daemon.storage_services import StorageServices
+from node.exits import UsageError
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.contacts import read_contacts, with_invited
@@ -30,7 +31,7 @@ from node.net.traffic import TrafficMeter
 from node.network_spec.calls import OwnProblem
 from node.network_spec.consensus_rules import chain_law_of, law_of, parameter_problem, rules_of
 from node.network_spec.membership import former_network_ids
-from node.network_spec.network_file import NetworkTerms
+from node.network_spec.network_file import NetworkTerms, suggested_nodes
 from node.network_spec.timeline import calendar_of, replication_limits
 from node.overlay.consensus.agreement import participant_rows
 from node.overlay.expected_traffic import NODES_MIN, monthly_bytes
@@ -46,6 +47,7 @@ from node.sessions.storage.disk_budget import budgeted_replicas
 from node.store import Key
 from node.tor.interface import Tor
 from node.transport.setup import tron_of
+from node.tron.worker_client import Tron
 from node.upkeep.supervisor import TaskSupervisor
 from node.wallet.eras import EraKeyFiles
 from pipeline.clock import wall_ms
@@ -103,6 +105,9 @@ class DaemonContext:
         self.on_checkpoint_installed: Callable[[], None] = lambda: None
         """Called before the start, if this daemon begins at a fetched checkpoint."""
         self.tron = tron_of(opened.home, opened.config, terms)
+        """The TRON nodes that this node's operator has chosen. Whatever concerns the treasury's money uses these."""
+        self.any_tron = self.tron or self._suggested_tron()
+        """Those, or else the ones that the network's author suggests: for this node's own pay and account."""
         self.presence = Presence(self.host, self.peer, book, self.calendar, self.network)
         inventory = self.peer.replicate.inventory
         self.traffic = TrafficMeter(
@@ -199,6 +204,13 @@ class DaemonContext:
             participant_rows(rows),
             lambda table, key: store.peek(table, (key,)),
         )
+
+    def _suggested_tron(self) -> Tron | None:
+        try:
+            return tron_of(self.opened.home, self.opened.config, self.terms, suggested_nodes(self.terms))
+        except UsageError as error:  # the author's mistake must not stop a member's node
+            self.log.warning("tron.suggestion_refused", reason=str(error))
+            return None
 
     def _lots(self) -> SeedSource:
         """Create the source of randomness that selects the storage nodes of each chunk."""

@@ -29,7 +29,14 @@ from node.daemon.features.network_features import (
     RevisionFeature,
     WebFeature,
 )
-from node.daemon.features.payout_features import PayoutFeature, PayoutRequestFeature, TronFeature, register_tron_calls
+from node.daemon.features.payout_features import (
+    DuePayoutsFeature,
+    PayoutFeature,
+    PayoutRequestFeature,
+    TronFeature,
+    refuse_treasury_calls,
+    register_tron_calls,
+)
 from node.daemon.features.session_features import DeletionFeature, ReplicaDiskFeature, ReplicaFeature, SessionFeature
 from node.daemon.inspection_api import InspectionFeature
 from node.daemon.status_api import StatusApi
@@ -39,7 +46,7 @@ from node.net.host import TABLES, load
 from node.net.swarm import Swarm
 from node.network_spec.adoption import StoredChain
 from node.network_spec.network_file import NetworkTerms, payouts_of
-from node.payouts.stages.stage_change import apply_stages
+from node.payouts.stages.stage_change import apply_stages, track_suggested_nodes
 from node.runtime.log import EventLog
 from node.sessions.open_home import OpenHome
 from node.tor.interface import Tor
@@ -112,12 +119,16 @@ class Daemon(DaemonContext):
             self.rpc = rpc.server
             self._features.append(rpc)
         requests = PayoutRequestFeature(self, self.chain, self.anchoring, chain.payrolls)
-        tron = None if self.tron is None else TronFeature(self, self.tron)
+        tron = None if self.any_tron is None else TronFeature(self, self.any_tron)
         register_tron_calls(self, None if tron is None else tron.outbox)
         if tron is not None:
             self._features.append(tron)
             if (payouts := payouts_of(self.terms)) is not None:
-                self._features.append(PayoutFeature(self, payouts, chain.payrolls, tron, requests.book))
+                self._features.append(DuePayoutsFeature(self, payouts, chain.payrolls, tron, requests.book))
+                if self.tron is not None:
+                    self._features.append(PayoutFeature(self, payouts, chain.payrolls, tron, requests.book))
+        if self.tron is None:
+            refuse_treasury_calls(self.control)
         self._features.append(AnchoringFeature(self, self.chain, self.anchoring))
         self._features.append(requests)
 
@@ -164,6 +175,8 @@ async def build(
     now = wall_ms()
     followed = await trio.to_thread.run_sync(apply_stages, opened.home.payrolls, followed, now)
     daemon = Daemon(opened, followed, swarm, book, tor, rows, log, parts, onion)
+    if payouts_of(followed) is not None and daemon.any_tron is not None:
+        await trio.to_thread.run_sync(track_suggested_nodes, opened.home.payrolls, daemon.tron is None)
     if is_installed:
         daemon.on_checkpoint_installed()
     return daemon

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from consensus.params import RULES_1
 from node.home.peer_names import ID_DIGITS
-from node.network_spec.network_file import NetworkTerms, PayingTerms, stages_of, write_file
+from node.network_spec.network_file import NetworkTerms, PayingTerms, stages_of, suggested_nodes, write_file
 from node.network_spec.stage_revisions import advise_on_nodes, describe_stages
 from node.network_spec.storage_terms import describe_storage
 from node.network_spec.timeline import era_start
@@ -84,6 +84,7 @@ def describe_network(terms: NetworkTerms) -> list[str]:
             f"routers    {format_address(payouts.router)}, and {format_address(payouts.kyc_router)} with KYC",
             f"signers    {', '.join(map(format_address, payouts.signers))}, until a vote replaces them",
             *(f"then       {line}" for line in describe_stages(terms)),
+            *(f"tron node  {entry!a}, for members that configure none" for entry in suggested_nodes(terms)),
         ]
     first = "fallback" if genesis.rules == RULES_1 else "founder"
     lines += [f"{'founder' if at else first:<11}{node.hex()}" for at, node in enumerate(genesis.founders)]

@@ -53,6 +53,7 @@ LAST_SEQUENCE: Final = 1 << 32
 """The sequence number at which amendments stop counting. Their epochs still order them."""
 LEASE_DAYS_MIN: Final = 30
 """The shortest lease outside devnets. A shorter one would not outlast a holiday or the replacement of a disk."""
+SUGGESTED_NODES_MAX: Final = 4
 SIGNED_DOMAIN: Final = "network"
 AMENDMENT_DOMAIN: Final = "network amendment"
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
@@ -255,6 +256,15 @@ class StagedTerms(PayingTerms):
     stages: Annotated[tuple[PayoutStage, ...], Most(STAGES_MAX)]
 
 
+@dataclass(frozen=True, slots=True)
+class SuggestingTerms(StagedTerms):
+    """The specification of a network whose author suggests TRON nodes to the members that have configured none."""
+
+    VERSION: ClassVar = 4
+    tron_nodes: Annotated[tuple[Annotated[str, Most(512)], ...], Most(SUGGESTED_NODES_MAX)]
+    """Entries as in the setting `tron.nodes`. A member checks them before use (node/tron/node_settings.py)."""
+
+
 _USUAL: Final = Timing(120, 30, 168, 720, 5_000, 45_000, 30)
 TIMINGS: Final = {Mode.MAINNET: _USUAL, Mode.SANDBOX: _USUAL, Mode.DEVNET: Timing(5, 4, 3, 12, 300, 3_000, 30)}
 """The default timing of each mode (docs/internals/protocol.md §1)."""
@@ -344,9 +354,13 @@ def with_adoptions(terms: NetworkTerms, adoptions: Sequence[Adoption]) -> Networ
 def _read(body: bytes) -> NetworkTerms:
     value = decode(body)
     version = value.get("v") if isinstance(value, dict) else None
-    return from_value(
-        next((kind for kind in (PayingTerms, StagedTerms) if version == kind.VERSION), NetworkTerms), value
-    )
+    kinds = (PayingTerms, StagedTerms, SuggestingTerms)
+    return from_value(next((kind for kind in kinds if version == kind.VERSION), NetworkTerms), value)
+
+
+def suggested_nodes(terms: NetworkTerms | None) -> tuple[str, ...]:
+    """Return the TRON nodes that the network's author suggests, if any."""
+    return terms.tron_nodes if isinstance(terms, SuggestingTerms) else ()
 
 
 def payouts_of(terms: NetworkTerms) -> Payouts | None:

@@ -1,18 +1,30 @@
 """Revisions of a network file that concern payout stages: making one, accepting one, and describing its stages."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import fields, replace
-from typing import Annotated, Final, TypedDict
+from dataclasses import fields
+from typing import Annotated, Any, Final, TypedDict
 
 from consensus.ids import Millis
 from node.control.declaration import Hex, Time
 from node.exits import UsageError
-from node.network_spec.network_file import NetworkTerms, PayingTerms, StagedTerms, period_at, period_start, stages_of
+from node.network_spec.network_file import (
+    SUGGESTED_NODES_MAX,
+    Carrier,
+    NetworkTerms,
+    PayingTerms,
+    StagedTerms,
+    SuggestingTerms,
+    period_at,
+    period_start,
+    stages_of,
+    suggested_nodes,
+)
 from node.network_spec.payout_config import LedgerMode, Payouts, ledger_mode
 from node.network_spec.stages import PayoutStage
 from node.text.amounts import format_amount
 from node.text.console import format_time
 from node.tron.addresses import format_address
+from node.tron.node_settings import check_suggested
 
 NOTICE_PERIODS_MAX: Final = 24
 """The latest start of a stage, in periods from now. A later one is a typing error, and would hold up all others."""
@@ -48,17 +60,45 @@ def choose_period(terms: NetworkTerms, wanted: int | None, now: Millis) -> int:
     return wanted
 
 
-def with_payouts(terms: NetworkTerms, payouts: Payouts, now: Millis) -> PayingTerms:
-    """Return the next revision of a network specification, with its first payout configuration."""
-    kept = {field.name: getattr(terms, field.name) for field in fields(NetworkTerms)}
-    return replace(PayingTerms(**kept, payouts=payouts), sequence=terms.sequence + 1, issued=now)
+def with_payouts(
+    terms: NetworkTerms, payouts: Payouts, now: Millis, reference_fee: int = 0, tron_nodes: Sequence[str] = ()
+) -> PayingTerms:
+    """Return the next revision of a network specification, with its first payout configuration.
+
+    A `reference_fee` selects payroll version 2 from the first period on. That takes a stage, which must be dated
+    before its period so that no payroll changes afterwards. There are no payrolls yet, so this one is dated back.
+    """
+    first = payouts.first_month
+    upgrade = PayoutStage(first, Millis(min(now, period_start(terms, first) - 1)), payouts, reference_fee)
+    return _next_revision(terms, now, payouts, [upgrade] if reference_fee else [], tron_nodes)
 
 
-def with_stage(terms: PayingTerms, stage: PayoutStage) -> StagedTerms:
+def with_stage(terms: PayingTerms, stage: PayoutStage) -> PayingTerms:
     """Return the next revision of a network specification, with one more stage."""
-    first = with_payouts(terms, terms.payouts, stage.signed)
-    kept = {field.name: getattr(first, field.name) for field in fields(PayingTerms)}
-    return StagedTerms(**kept, stages=(*stages_of(terms)[1:], stage))
+    return _next_revision(terms, stage.signed, terms.payouts, [*stages_of(terms)[1:], stage], suggested_nodes(terms))
+
+
+def with_suggested_nodes(terms: PayingTerms, tron_nodes: Sequence[str], now: Millis) -> PayingTerms:
+    """Return the next revision of a network specification, which suggests these TRON nodes."""
+    return _next_revision(terms, now, terms.payouts, stages_of(terms)[1:], tron_nodes)
+
+
+def check_suggestion(terms: NetworkTerms, tron_nodes: Sequence[str]) -> None:
+    """Raise UsageError unless the members of a network may use these TRON nodes at its author's suggestion."""
+    if len(tron_nodes) > SUGGESTED_NODES_MAX:
+        raise UsageError(f"too many TRON nodes are suggested: name at most {SUGGESTED_NODES_MAX}")
+    check_suggested(tron_nodes, is_local=terms.genesis.carrier is Carrier.LOOPBACK)
+
+
+def _next_revision(
+    terms: NetworkTerms, now: Millis, payouts: Payouts, stages: Sequence[PayoutStage], tron_nodes: Sequence[str]
+) -> PayingTerms:
+    """Return the next revision in the oldest version of the record that can hold it, which most releases read."""
+    kept: dict[str, Any] = {field.name: getattr(terms, field.name) for field in fields(NetworkTerms)}
+    kept |= {"sequence": terms.sequence + 1, "issued": now, "payouts": payouts}
+    if tron_nodes:
+        return SuggestingTerms(**kept, stages=tuple(stages), tron_nodes=tuple(tron_nodes))
+    return StagedTerms(**kept, stages=tuple(stages)) if stages else PayingTerms(**kept)
 
 
 def check_keeps_stages(held: NetworkTerms, terms: NetworkTerms, name: str) -> None:
@@ -129,3 +169,5 @@ def advise_on_nodes(terms: NetworkTerms, first: int) -> Iterator[str]:
             chain = "TRON's mainnet" if is_real else f"the chain with the genesis block {stage.payouts.tron.hex()}"
             when = format_time(period_start(terms, stage.period))
             yield f"From {when}, tron.nodes in config.toml must name nodes of {chain}."
+            if suggested_nodes(terms):
+                yield "The author must then suggest nodes of that chain, with `lucid-node payout suggest-nodes URL`."

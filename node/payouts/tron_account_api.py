@@ -67,6 +67,14 @@ ORDERS_MAX: Final = 10
 UNSTAKINGS_MAX: Final = 32
 """The most unstakings in progress that TRON allows (java-tron 4.8.0, UnfreezeBalanceV2Actuator)."""
 STRANGER: Final = Address(keccak256(b"has never had USDT")[12:])
+NO_NODES: Final = (
+    "no TRON node is configured: ask the network's author to run `lucid-node payout suggest-nodes URL`, or list two, "
+    "from different operators, under [tron] in config.toml, then restart the node"
+)
+NO_OWN_NODES: Final = (
+    "no TRON node is configured, and any that the network's author suggests serve only this node's own pay: list two, "
+    "from different operators, under [tron] in config.toml, then restart the node"
+)
 _TRANSFER: Final = "transfer(address,uint256)"
 
 
@@ -85,22 +93,27 @@ class _Order(NamedTuple):
 def require_tron(tron: Tron | None, outbox: TronOutbox | None) -> tuple[Tron, TronOutbox]:
     """Return the TRON client and outbox. Raises UsageError if no TRON node is configured."""
     if tron is None or outbox is None:
-        raise UsageError(
-            "no TRON node is configured: list two, from different operators, under [tron] in config.toml, "
-            "then restart the node"
-        )
+        raise UsageError(NO_OWN_NODES)
     return tron, outbox
 
 
 class TronAccountApi:
     """The handlers for the node's TRON accounts. `keys` has the current account first.
 
-    If TRON or payouts are not configured, every call fails with a message that says so.
+    If TRON or payouts are not configured, every call fails with a message that says so. With `is_suggested`, the
+    network's author has chosen the TRON nodes, so they vouch for nothing that a signer is about to sign.
     """
 
     def __init__(
-        self, tron: Tron | None, outbox: TronOutbox | None, payouts: Payouts | None, keys: Mapping[Address, bytes]
+        self,
+        tron: Tron | None,
+        outbox: TronOutbox | None,
+        payouts: Payouts | None,
+        keys: Mapping[Address, bytes],
+        *,
+        is_suggested: bool = False,
     ) -> None:
+        self._is_suggested = is_suggested
         (self._me, self._secret), *former = keys.items()
         self._known = tron, outbox, payouts
         self._former = {address: TronAccountApi(tron, outbox, payouts, {address: key}) for address, key in former}
@@ -118,7 +131,9 @@ class TronAccountApi:
         tron, outbox, payouts = self._known
         if payouts is None:
             raise UsageError("this network makes no payouts: its network file has no TRON settings")
-        return *require_tron(tron, outbox), payouts
+        if tron is None or outbox is None:
+            raise UsageError(NO_NODES)
+        return tron, outbox, payouts
 
     # ------------------------------------------------------------------ queries
 
@@ -168,6 +183,8 @@ class TronAccountApi:
     async def _check_transaction(self, request: Request[CheckTransactionArguments]) -> CheckTransactionResult:
         """Check the addresses in a transaction that someone is about to sign."""
         tron, _, payouts = self._parts()
+        if self._is_suggested:
+            raise UsageError(NO_OWN_NODES)
         try:
             raw = bytes.fromhex(request.args["raw"])
             read(raw)

@@ -14,7 +14,7 @@ Source: docs/internals/architecture.md.
 
 import os
 import re
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from datetime import timedelta
@@ -344,15 +344,23 @@ async def is_listening(endpoint: Endpoint) -> bool:
         return False
 
 
-def tron_of(home: Home, config: Config, terms: NetworkTerms) -> "Tron | None":
-    """Return a TRON client, or None if no TRON nodes are configured. Raises UsageError if a URL would bypass tor."""
-    nodes = config.tron_nodes.split()
+def tron_of(home: Home, config: Config, terms: NetworkTerms, suggested: Sequence[str] = ()) -> "Tron | None":
+    """Return a client of the configured TRON nodes, or else of the `suggested` ones, or None if there are neither.
+
+    Raises UsageError if a URL would bypass tor, or must not be suggested.
+    """
+    own = config.tron_nodes.split()
+    nodes = own or suggested
     payouts = payouts_of(terms)
     genesis = None if payouts is None else payouts.tron
     if not nodes:
         return None
-    from node.tron.worker_client import create_client  # most users of this module need no TRON
+    # Imported here because most users of this module need no TRON.
+    from node.network_spec.stage_revisions import check_suggestion
+    from node.tron.worker_client import create_client
 
+    if not own:
+        check_suggestion(terms, suggested)
     socks = None if carrier_of(home, terms) is Carrier.LOOPBACK else exit_socks_endpoint(home, config)
     # A request to loopback does not leave this machine, so it is allowed on every network.
     return create_client(nodes, socks, may_be_plain=True, directory=home.path, scans=home.scans, genesis=genesis)

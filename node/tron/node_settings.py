@@ -8,6 +8,7 @@ Source: docs/reference/tron-nodes.md.
 import ipaddress
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,7 @@ from urllib.parse import urlsplit
 from node.exits import UnavailableError, UsageError, reason
 
 OPTIONS: Final = ("solidity", "jsonrpc", "key", "key-file", "rate")
+SUGGESTED_CHARS_MAX: Final = 512
 _REST: Final = r"(?::(?P<port>\d{1,5}))?(?:/[\w./~-]*)?"
 _ONION: Final = re.compile(rf"https?://(?:[\w-]+\.)*[a-z2-7]{{56}}\.onion{_REST}")
 _OUTSIDE: Final = re.compile(rf"https://[\w-]+(?:\.[\w-]+)+{_REST}")
@@ -83,9 +85,9 @@ def is_loopback(url: str) -> bool:
     return _LOOPBACK.fullmatch(url) is not None
 
 
-def parse_node(entry: str, position: int = 1) -> TronNodeSettings:
+def parse_node(entry: str, position: int = 1, source: str = "tron.nodes") -> TronNodeSettings:
     """Parse the entry at a place in the list, counted from 1. Raises UsageError."""
-    where = f"entry {position} of tron.nodes"
+    where = f"entry {position} of {source}"
     first, *rest = entry.split(",")
     url = _check_url(first, where)
     options = dict(option.partition("=")[::2] for option in rest)
@@ -117,16 +119,46 @@ def parse_node(entry: str, position: int = 1) -> TronNodeSettings:
     )
 
 
-def parse_nodes(entries: Sequence[str]) -> list[TronNodeSettings]:
+def parse_nodes(entries: Sequence[str], source: str = "tron.nodes") -> list[TronNodeSettings]:
     """Parse all entries. Raises UsageError if there is none, or one that is invalid or listed twice."""
     if not entries:
         raise UsageError(
             "no TRON node is configured: add two, run by different operators, to tron.nodes in config.toml"
         )
-    nodes = [parse_node(entry, position) for position, entry in enumerate(entries, 1)]
+    nodes = [parse_node(entry, position, source) for position, entry in enumerate(entries, 1)]
     if len({node.url for node in nodes}) < len(nodes):
         raise UsageError("a TRON node is listed twice, so it would be compared with itself: list a different one")
     return nodes
+
+
+def check_suggested(entries: Sequence[str], *, is_local: bool) -> None:
+    """Raise UsageError unless a node may use entries that someone else chose.
+
+    They must not make it send one of its files as a key, or contact its own machine or network. `is_local` is for a
+    devnet on loopback: it has no tor, and all its members are on one machine.
+    """
+    if any(len(entry) > SUGGESTED_CHARS_MAX for entry in entries):
+        raise UsageError(f"a suggested TRON node is longer than {SUGGESTED_CHARS_MAX} characters: use a shorter URL")
+    for node in parse_nodes(entries, "the suggested TRON nodes") if entries else ():
+        if node.key or node.key_file:
+            raise UsageError(f"every member can read the network file: suggest {node.name} without an API key")
+        if is_local and node.needs_tor:
+            raise UsageError(f"a devnet on loopback has no tor to reach {node.name}: suggest http://127.0.0.1:PORT")
+        if not is_local and not all(map(_is_public, node.urls)):
+            raise UsageError(
+                f"{node.name} would be each member's own machine or local network: suggest https://HOST or "
+                "http://ADDRESS.onion"
+            )
+
+
+def _is_public(url: str) -> bool:
+    """Return whether a valid URL names the same host for everyone."""
+    host = _host_of(url)
+    if re.fullmatch(r"\d+|0x[\da-f]*", host.rpartition(".")[2]):  # resolvers also accept forms such as 127.1
+        with suppress(ValueError):
+            return ipaddress.ip_address(host).is_global
+        return False
+    return not is_loopback(url) and not _is_lan(url) and not host.endswith((".localhost", ".localdomain"))
 
 
 def _check_url(text: str, where: str) -> str:

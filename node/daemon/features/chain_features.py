@@ -93,7 +93,7 @@ class ChainFeature:
         self._sync = SyncFeature(context, chain)
         history = anchoring.old_blocks = self._sync.history
         self.payrolls = PayrollCalculator(
-            chain, context.terms, context.calendar, opened.home.payrolls, context.tron, history
+            chain, context.terms, context.calendar, opened.home.payrolls, context.any_tron, history
         )
         self._pruner = ChainRetention(opened, context.terms, chain, self.payrolls, accounts, control, now, context.log)
         self._saver = AnchorSaver(opened.store, opened.home.chain, context.terms)

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import trio
 
@@ -11,10 +11,13 @@ from node.chain.follower import Chain
 from node.chain.voting.governance import signers_of
 from node.control.client import ask
 from node.control.declaration import DaemonCall
+from node.control.server import ControlServer, Request
 from node.daemon.context import DaemonContext
+from node.exits import UsageError
 from node.network_spec.calls import RELOAD_NETWORK
 from node.network_spec.network_file import Carrier, NetworkTerms, payouts_of
 from node.network_spec.payout_config import Payouts
+from node.payouts import calls
 from node.payouts.address_requests.request_api import RequestApi
 from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.address_requests.requests import RequestBook
@@ -27,16 +30,18 @@ from node.payouts.batches.signature_exchange import SignatureExchange
 from node.payouts.batches.signing_api import SigningApi
 from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.calls import PAUSE_PAYOUTS
+from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_api import TreasuryOrderApi
 from node.payouts.multisig.order_plans import OrderPlanner
 from node.payouts.multisig.router_keys import RouterKeyTracker
 from node.payouts.multisig.treasury_api import TreasuryApi
 from node.payouts.payrolls.due_watch import DueWatcher
 from node.payouts.payrolls.period_close import PayrollCalculator
+from node.payouts.stages import stage_calls
 from node.payouts.stages.double_payment import StageHandover
 from node.payouts.stages.stage_api import StageApi
 from node.payouts.stages.stage_plans import StageTools
-from node.payouts.tron_account_api import TronAccountApi
+from node.payouts.tron_account_api import NO_OWN_NODES, TronAccountApi
 from node.payouts.tron_check_api import register_tron_check
 from node.sessions.onchain.anchoring import SessionAnchorer
 from node.transport.setup import tron_of
@@ -111,23 +116,53 @@ class PayoutFeature:
             keys=keys,
         )
         TreasuryOrderApi(payouts, planner, tron.client, tron.outbox, signers).register(control)
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start sending batches and exchanging signatures."""
+        tasks.keep("payouts", self._sender.run)
+        tasks.keep("payouts to sign", self._exchange.run)
+        tasks.keep("payout stages", self._stages.run)
+
+
+class DuePayoutsFeature:
+    """The watch over what is due. It signs nothing, so it also runs with suggested TRON nodes."""
+
+    def __init__(
+        self,
+        context: DaemonContext,
+        payouts: Payouts,
+        payrolls: PayrollCalculator,
+        tron: TronFeature,
+        requests: RequestBook,
+    ) -> None:
+        rules = RequestRules(requests, payouts, tron.client, context.host.clock.now)
         timing = context.terms.genesis.timing
         watcher = DueWatcher(payrolls, context.opened.home.inbox, rules, context.host.clock.now, context.log)
         self._watch_due = partial(watcher.run, tron.outbox, timing.hour_slots * timing.slot_s)
 
     async def start(self, tasks: SupervisedTasks) -> None:
-        """Start sending batches, exchanging signatures and watching what is due."""
-        tasks.keep("payouts", self._sender.run)
-        tasks.keep("payouts to sign", self._exchange.run)
-        tasks.keep("payout stages", self._stages.run)
+        """Start watching."""
         tasks.keep("payouts due", self._watch_due)
+
+
+def refuse_treasury_calls(control: ControlServer) -> None:
+    """Answer the calls that exist only with this node's own TRON nodes by saying so. Register all others first."""
+
+    async def refuse(_request: Request[Any]) -> NoReturn:
+        raise UsageError(NO_OWN_NODES)
+
+    for module in (calls, order_calls, stage_calls):
+        for call in vars(module).values():
+            if isinstance(call, DaemonCall) and call.name not in control.calls:
+                control.add(call.name, refuse)
 
 
 def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:
     """Register the account and treasury calls, which also exist without TRON in order to say what is missing."""
     payouts = payouts_of(context.terms)
     register_tron_check(context.control, None if outbox is None else context.tron, payouts)
-    TronAccountApi(context.tron, outbox, payouts, context.opened.secrets.accounts).register(context.control)
+    keys = context.opened.secrets.accounts
+    TronAccountApi(context.any_tron, outbox, payouts, keys, is_suggested=context.tron is None).register(context.control)
     TreasuryApi(payouts, context.tron, outbox, partial(_signers, context)).register(context.control)
 
 
@@ -218,7 +253,7 @@ class PayoutRequestFeature:
         now = context.host.clock.now
         self.book = RequestBook(context.network, payouts_of(context.terms), chain, opened.home.payout_requests, now)
         secret = opened.secrets.account_key
-        self._own = RequestApi(self.book, chain, anchoring.outboxes, secret, payrolls, context.tron, now)
+        self._own = RequestApi(self.book, chain, anchoring.outboxes, secret, payrolls, context.any_tron, now)
         self._own.register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:

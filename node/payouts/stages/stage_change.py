@@ -26,6 +26,8 @@ APPLIED: Final = "stages"
 """The name of the file that contains the `AppliedStages`."""
 OUTDATED: Final = "outdated"
 """The name of the directory with a subdirectory of outdated files for each change."""
+SUGGESTED: Final = "suggested"
+"""The name of the empty file that marks a cashbook as read from TRON nodes that the network's author suggests."""
 _PERIOD: Final = re.compile(r"(\d+)[.-]")
 
 
@@ -89,6 +91,22 @@ def apply_stages(folder: Path, terms: NetworkTerms, now: Millis) -> NetworkTerms
             since = now if has_new_routers else applied.routers_since
             durable.replace(folder / APPLIED, pack(AppliedStages(len(stages), since)))
     return followed
+
+
+def track_suggested_nodes(folder: Path, are_used: bool) -> None:
+    """Discard a cashbook that was read from suggested TRON nodes, once this node has its own and so can sign.
+
+    The payrolls stay, because each one's income is compared with the cashbook before it is paid. Blocks. Raises
+    UnavailableError.
+    """
+    marker = folder / SUGGESTED
+    with explain_os_errors(f"cannot write to {folder}"):
+        if are_used:
+            durable.make_directory(folder)
+            durable.touch(marker)
+        elif marker.exists():
+            for file in (*folder.glob("cashbook/*/*.page"), marker):
+                durable.remove(file)
 
 
 def outdated_periods(folder: Path) -> set[int]:
