@@ -136,7 +136,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "httpcore": ("node/tor/http.py",),
     **dict.fromkeys(("fastapi", "hypercorn", "jinja2", "pydantic", "starlette"), ("node/web/",)),
-    "babel": ("node/web/pages/i18n.py",),
+    "babel": ("node/web/pages/i18n.py", "node/text/csv_files.py"),
     "markupsafe": ("node/web/pages/i18n.py", "node/web/pages/log_sentences.py"),
     "pkcs11": ("node/wallet/",),
     "noise": ("node/libp2p/handshake.py",),
@@ -217,7 +217,7 @@ LITERAL: Final = {
     "consensus/history/proof.py": {"law", "place"},  # parameters of the documented Python API
     "node/accounts/monthly_earnings.py": {"month"},  # a calendar month
     "node/chain/evidence.py": {"law"},  # parameters of the documented Python API
-    "node/commands/money/earnings.py": {"month"},  # a calendar month
+    "node/payouts/books/earnings.py": {"month"},  # a calendar month
     "node/net/traffic.py": {"month"},  # a calendar month
     "node/sharing/policies/policy.py": {"hour"},  # a time of day
     "node/sharing/policies/policy_hours.py": {"hour"},  # a time of day

@@ -34,14 +34,22 @@ def fetch_rewards(
         first = page["next"]
 
 
-def monthly_totals(home: Home, rewards: Sequence[calls.MintedReward], now: int) -> list[MonthTotals]:
-    """Return the earnings and closing balance of the current month and of each month with rewards."""
-    named = sorted({month_of(reward["time"]) for reward in rewards} | {month_of(now)})
-    ends = [min(_end_ms(month), now) for month in named]
+def monthly_totals(
+    home: Home, rewards: Sequence[calls.MintedReward], now: int, until: int | None = None
+) -> list[MonthTotals]:
+    """Return the earnings and closing balance of each month with rewards, and of the last one before `until`."""
+    last = now if until is None else min(now, until - 1)
+    named = sorted({month_of(reward["time"]) for reward in rewards} | {month_of(last)})
+    ends = [min(_end_ms(month), now, until or now) for month in named]
     holdings = ask(home.path, calls.HOLDINGS, calls.HoldingsArguments(times=ends))["holdings"]
     return [
-        _row(month, [reward for reward in rewards if month_of(reward["time"]) == month], held, is_closed=end < now)
-        for month, held, end in zip(named, holdings, ends, strict=True)
+        _row(
+            month,
+            [reward for reward in rewards if month_of(reward["time"]) == month],
+            held,
+            is_closed=_end_ms(month) < now,
+        )
+        for month, held in zip(named, holdings, strict=True)
     ]
 
 

@@ -16,16 +16,22 @@ async def watch_owners(chain: Chain, own: Collection[Address], folder: Path) -> 
     """Keep the stored owners up to date with the chain's head, until cancelled."""
     await chain.loaded.wait()
     stored = await trio.to_thread.run_sync(read_owners, folder)
+    seen = None
     while True:
-        owners = with_registrations(stored, chain.participant.head(), own)
-        if owners != stored:
-            with reporting_failure(folder.parent, "account-owners", "the members' accounts cannot be saved"):
-                await trio.to_thread.run_sync(store_owners, folder, owners)
-                stored = owners
+        state = chain.participant.head()
+        # Comparing every member after every block would slow down the replay of a large network's chain.
+        progress = state.checkpoint.epoch, len(state.happened.registrations)
+        if progress != seen:
+            seen = progress
+            owners = _with_registrations(stored, state, own)
+            if owners != stored:
+                with reporting_failure(folder.parent, "account-owners", "the members' accounts cannot be saved"):
+                    await trio.to_thread.run_sync(store_owners, folder, owners)
+                    stored = owners
         await chain.moved()
 
 
-def with_registrations(known: AccountOwners, state: State, own: Collection[Address]) -> AccountOwners:
+def _with_registrations(known: AccountOwners, state: State, own: Collection[Address]) -> AccountOwners:
     """Return the known owners together with those who are registered for this era or the next."""
     at, happened = state.checkpoint, state.happened
     registered = [(node, member.address) for node, member in at.registry.members.items()]

@@ -6,7 +6,9 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from node.commands.options import CommandParser, SingleValue
+from node.exits import ErrorId, UsageError
 from node.text import value_parsers
+from node.text.csv_files import DateRange
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +39,22 @@ def since(text: str) -> DateArgument:
 def until(text: str) -> DateArgument:
     """Parse a date that stands for the first millisecond after it."""
     return DateArgument(text, value_parsers.span(text), 1)
+
+
+def add_range(parser: CommandParser, what: str) -> None:
+    """Add --since and --until for the rows of a table, and --time-zone. `date_range` returns their values."""
+    parser.add_argument(
+        "--since", metavar="DATE", type=since, help=f'only {what} from this date on: 2026-12-31, 2026-12, "90 days"'
+    )
+    parser.add_argument("--until", metavar="DATE", type=until, help=f"only {what} up to the end of this day or month")
+    add_time_zone(parser)
+
+
+def date_range(args: argparse.Namespace) -> DateRange:
+    """Return the dates that `add_range` has parsed. Raises UsageError."""
+    if args.until is not None and (args.since or 0) >= args.until:
+        raise UsageError("--since is later than --until: swap the dates", ErrorId.DATES_REVERSED)
+    return DateRange(args.since or 0, args.until, value_parsers.zone_rules(args.time_zone or "UTC"))
 
 
 def add_time_zone(parser: CommandParser) -> None:

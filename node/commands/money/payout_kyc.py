@@ -1,9 +1,11 @@
 """The compliance officer's commands: `payout attest` and `payout check-kyc`."""
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 
+from consensus.ids import Address
+from node.accounts.account_names import format_account, member_names
 from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.money.payout_batches import BATCH_HELP, SHOWN, store_batch
 from node.commands.options import CommandParser, logged, not_logged
@@ -15,7 +17,7 @@ from node.payouts.batches.inbox import BatchStep
 from node.payouts.batches.kyc_files import KycDecision, attest_batch, read_decision, reference_hashes, write_template
 from node.text import value_parsers
 from node.text.console import Console, format_count, shell_word
-from node.tron.addresses import format_address, parse
+from node.tron.addresses import parse
 from node.wallet.signers import SignerChoice
 
 
@@ -23,7 +25,7 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
     batch = load_batch(home, args.file, BatchStep.ATTEST)
     if args.template is not None:
-        waiting = write_template(batch, args.template)
+        waiting = write_template(home, batch, args.template)
         console.say(f"Wrote {args.template} with {format_count(len(waiting), 'account')} to check.")
         command = " ".join(["lucid-node payout attest", *map(shell_word, filter(None, [args.file])), "--approved"])
         advice = f"Fill in each reference and the status `approved`, then run `{command} {shell_word(args.template)}`"
@@ -32,9 +34,8 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
     decision = read_decision(batch, args.approved)
     is_settled = args.yes or not decision.approved
-    if not confirm_irreversible(
-        console, _describe(decision, args.approved), "Attest them?", "nothing was attested", yes=is_settled
-    ):
+    description = _describe(decision, args.approved, member_names(home))
+    if not confirm_irreversible(console, description, "Attest them?", "nothing was attested", yes=is_settled):
         return NO
     file = attest_batch(home, decision, args.days, SignerChoice(args.by, args.passphrase_file), console.warn)
     name = store_batch(args.file, file, home, console)
@@ -52,17 +53,17 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _describe(decision: KycDecision, name: str) -> Iterator[str]:
+def _describe(decision: KycDecision, name: str, members: Mapping[Address, str]) -> Iterator[str]:
     """Name everyone who will be approved, however many, and the first of those who will not."""
     yield f"{name} approves {format_count(len(decision.approved), 'node operator')} of this batch."
     for account, reference in decision.approved.items():
-        yield f"  {format_address(account)}  {reference}".rstrip()
+        yield f"  {format_account(account, members)}  {reference}".rstrip()
     payments = decision.batch.file.batch.payments
     lacking = [one.account for one in payments if not is_ready(one) and one.account not in decision.approved]
     for account in lacking[:SHOWN]:
         doubt = decision.withheld.get(account)
         why = f"not in {name}" if doubt is None else f"not approved ({doubt})"
-        yield f"  {format_address(account)} is {why}, and is not paid by this batch. The amount remains due."
+        yield f"  {format_account(account, members)} is {why}, and is not paid by this batch. The amount remains due."
     if len(lacking) > SHOWN:
         yield f"  and {len(lacking) - SHOWN} more who are not paid: --json lists all"
 

@@ -6,6 +6,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from consensus.rewards.revenue import FEE_SHARE
+from node.accounts.account_names import member_names
 from node.commands.options import CommandParser, logged, not_logged
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UsageError
@@ -23,7 +24,7 @@ from node.payouts.address_requests.request_calls import (
 from node.text import value_parsers
 from node.text.amounts import format_amount
 from node.text.console import Console
-from node.tron.addresses import format_address
+from node.tron.addresses import format_address, parse
 
 EXCHANGE_ADVICE: Final = (
     "Moving USDT out of this node's account costs TRX. To avoid that, be paid straight to your USDT (TRC-20) deposit "
@@ -74,12 +75,15 @@ def show_requests(args: argparse.Namespace, home: Home, console: Console) -> int
         return DONE
     requests = ask(home.path, PERIOD_REQUESTS, PeriodRequestsArguments(month=args.month))
     if requests["requests"]:
-        console.say(f"{'account':<36}{'paid at':<36}fee share")
+        console.say(f"{'account':<36}{'paid at':<36}fee share  member")
     else:
         console.say(f"No recipient of payout period {args.month} has made a request.")
-    for one in requests["requests"]:
-        console.say(f"{one['account']:<36}{one['to'] or 'the same address':<36}{one['fee_share']:>7} %")
-    console.result(requests)
+    names = member_names(home)
+    rows = [{**request, "member": names.get(parse(request["account"]))} for request in requests["requests"]]
+    for row in rows:
+        columns = f"{row['account']:<36}{row['to'] or 'the same address':<36}{row['fee_share']:>7} %"
+        console.say(f"{columns}  {row['member'] or ''}".rstrip())
+    console.result({**requests, "requests": rows})
     return DONE
 
 

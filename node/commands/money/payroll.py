@@ -1,15 +1,16 @@
 """The `payroll` commands: show, export and check the payroll of a payout period, as this node calculates it."""
 
 import argparse
-import csv
-from collections.abc import Iterator
-from io import StringIO
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from consensus.encoding import MalformedError
+from consensus.ids import Address
 from consensus.rewards.revenue import PAYABLE_MIN, USDT, FeeRule
+from node.accounts.account_names import member_names
 from node.commands.confirming import add_yes
+from node.commands.money.csv_options import add_csv, write_csv
 from node.commands.options import CommandParser, logged, not_logged
 from node.commands.storage.keys import write_new_file
 from node.control.client import ask, memory_file
@@ -21,11 +22,11 @@ from node.payouts.calls import CHECK_PAYROLL, PAYROLL, PayrollArguments, Payroll
 from node.payouts.payrolls.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, payroll_hash, read_payroll
 from node.text.amounts import format_amount, format_coins
 from node.text.console import Console, format_time
+from node.text.csv_files import Cell, Value, usdt_cell
 from node.text.value_parsers import payout_period
 from node.tron.addresses import format_address
 
-COLUMNS: Final = ("month", "account", "tron", "lucid", "worker", "usdt_due", "rolls_on")
-"""The CSV columns. Amounts have a decimal point, and no field contains user-written text."""
+COLUMNS: Final = ("month", "account", "tron", "lucid", "worker", "usdt_due", "rolls_on", "member")
 ROWS_SHOWN: Final = 40
 
 
@@ -96,13 +97,13 @@ def define_recompute(parser: CommandParser) -> None:
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print a period's payroll, and optionally write it to a CSV file."""
     result, made = _close_period(args, home, console)
-    rows = made.rows()
-    for line in (*_summary(result), *_table(rows, made.fee_rule())):
+    rows, names = made.rows(), member_names(home)
+    for line in (*_summary(result), *_table(rows, made.fee_rule(), names)):
         console.say(line)
     if args.csv is not None:
-        write_new_file(Path(args.csv), _csv(made.month, rows, made.fee_rule()).encode())
+        write_csv(args, COLUMNS, _csv_rows(made, names))
         console.say(f"Wrote {len(rows)} accounts to {args.csv}, one per line.")
-    accounts = [row._asdict() | {"lucid": str(row.lucid)} for row in rows]
+    accounts = [row._asdict() | {"lucid": str(row.lucid), "member": names.get(row.account)} for row in rows]
     console.result({**result, "accounts": accounts, "csv": args.csv})
     return DONE
 
@@ -192,34 +193,33 @@ def _summary(result: PayrollResult) -> Iterator[str]:
         )
 
 
-def _table(rows: list[PayrollRow], rule: FeeRule) -> Iterator[str]:
+def _table(rows: list[PayrollRow], rule: FeeRule, names: Mapping[Address, str]) -> Iterator[str]:
     if not rows:
         return
     first = sorted(rows, key=lambda one: -one.due)[:ROWS_SHOWN]
-    yield f"{'account on TRON':<36}{'LUCID':>16}{'USDT due':>18}  "
+    yield f"{'account on TRON':<36}{'LUCID':>16}{'USDT due':>18}  {'status':<20}member"
     for one in first:
         how = "due, node operator" if one.is_worker else "due"
         how = "" if not one.due else "carried over" if one.due < rule.minimum(one.account) else how
         amounts = f"{format_coins(one.lucid, 2):>16}{format_amount(one.due, fixed=True):>18}"
-        yield f"{format_address(one.account):<36}{amounts}  {how}".rstrip()
+        yield f"{format_address(one.account):<36}{amounts}  {how:<20}{names.get(one.account, '')}".rstrip()
     if len(rows) > len(first):
         yield f"{len(rows) - len(first)} more accounts are due less: `--csv FILE` writes all of them."
 
 
-def _csv(period: int, rows: list[PayrollRow], rule: FeeRule) -> str:
-    out = StringIO()
-    writer = csv.writer(out)
-    writer.writerow(COLUMNS)
-    for row in rows:
-        lucid = format_coins(row.lucid, 18)
-        is_carried = 0 < row.due < rule.minimum(row.account)
-        columns = (
-            ("yes" if row.is_worker else "no"),
-            format_amount(row.due, fixed=True),
-            ("yes" if is_carried else "no"),
-        )
-        writer.writerow([period, "0x" + row.account.hex(), format_address(row.account), lucid, *columns])
-    return out.getvalue()
+def _csv_rows(payroll: Payroll, names: Mapping[Address, str]) -> Iterator[dict[str, Cell]]:
+    rule = payroll.fee_rule()
+    for row in payroll.rows():
+        yield {
+            "month": payroll.month,
+            "account": "0x" + row.account.hex(),
+            "tron": format_address(row.account),
+            "lucid": Value(format_coins(row.lucid, 18)),
+            "worker": "yes" if row.is_worker else "no",
+            "usdt_due": usdt_cell(row.due),
+            "rolls_on": "yes" if 0 < row.due < rule.minimum(row.account) else "no",
+            "member": names.get(row.account),
+        }
 
 
 def _add_period(parser: CommandParser) -> None:
@@ -250,7 +250,7 @@ def _define_show(parser: CommandParser) -> None:
         not_logged(show), examples=["lucid-node payroll show", "lucid-node payroll show 3 --csv payroll.csv"]
     )
     _add_period(parser)
-    parser.add_argument("--csv", metavar="FILE", help="also write every account to a new CSV file")
+    add_csv(parser, "every account")
 
 
 def _define_export(parser: CommandParser) -> None:

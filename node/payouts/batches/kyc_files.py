@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consensus.ids import Address, Digest
+from node.accounts.account_names import member_names
 from node.control.client import ask
 from node.exits import CheckFailedError, CommandError
 from node.files.input_files import read_input
@@ -53,12 +54,12 @@ class ReferenceHashes(NamedTuple):
     """The form without a secret, which releases up to 0.3.0 attested."""
 
 
-def write_template(batch: LoadedBatch, out: str) -> list[Address]:
+def write_template(home: Home, batch: LoadedBatch, out: str) -> list[Address]:
     """Write a list of the accounts that wait for an attestation to a new file, and return them."""
     check_unsigned(batch.file)
     waiting = [payment.account for payment in batch.file.batch.payments if not is_ready(payment)]
     with output(out) as file:
-        file.write(template(waiting).encode())
+        file.write(template(waiting, member_names(home)))
     return waiting
 
 

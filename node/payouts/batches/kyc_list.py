@@ -7,12 +7,13 @@ is refused, because no rule can tell whom it approves.
 import csv
 import io
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 from unicodedata import normalize
 
 from consensus.ids import Address
 from node.exits import ErrorId, UsageError
+from node.text.csv_files import encode_csv
 from node.text.value_parsers import decode_text, line
 from node.tron.addresses import format_address, parse
 
@@ -21,6 +22,8 @@ FORM: Final = (
     f"write the line `{HEADINGS}` and then one row per person, such as `ACCOUNT,passport 4711,approved`; "
     "`lucid-node payout attest --template FILE` writes the waiting accounts in this form"
 )
+_MEMBER: Final = re.compile(r"\(member: .*\)")
+"""A name in the template, which is never read. The cell itself says so, because people edit and omit the headings."""
 _SHOWN: Final = 60
 _ADDRESS: Final = r"(?:T[0-9A-Za-z]{24,44}|0[xX][0-9A-Za-z]{24,44}|(?:41)?[0-9a-fA-F]{40})\b"
 """Text that is meant as an address, even if it is mistyped."""
@@ -52,9 +55,12 @@ class _Row(NamedTuple):
     """The other cells that are not empty, by column."""
 
 
-def template(accounts: Iterable[Address]) -> str:
+def template(accounts: Iterable[Address], names: Mapping[Address, str]) -> bytes:
     """Return a list for the officer to fill in. As it is, it is refused."""
-    return "".join([f"{HEADINGS}\n", *(f"{format_address(account)},,\n" for account in accounts)])
+    members = {account: f"(member: {names[account]})" if account in names else "" for account in accounts}
+    rows = [{"account": format_address(account), "member": member} for account, member in members.items()]
+    locale = None if all(map(str.isascii, members.values())) else "en"
+    return encode_csv([*HEADINGS.split(","), "member"], rows, locale)
 
 
 def clean_reference(text: str) -> str:
@@ -128,7 +134,7 @@ def _table(text: str, name: str) -> tuple[list[str], list[_Row]]:
     headings = list[str]()
     rows = list[_Row]()
     for number, saved in _records(text, delimiter, name):
-        cells = [*map(clean_reference, saved)]
+        cells = ["" if _MEMBER.fullmatch(cell) else cell for cell in map(clean_reference, saved)]
         has_account = any(map(_ACCOUNT_CELL.fullmatch, cells))
         is_comment = bool(cells) and cells[0].startswith(("#", "sep=")) and (cells[0] != "#" or has_account)
         if is_comment or not any(map(str.isalnum, "".join(cells))):

@@ -79,6 +79,12 @@ class Cashbook:
         by_period = {page.month: page for page in (*pages, *await self._read_on(anchor, until))}
         return [page for period, page in sorted(by_period.items()) if period >= first]
 
+    async def itemised(self, page: CashbookPage) -> CashbookPage:
+        """Return and store a page with the receipts and times that the TRON nodes can add to it."""
+        if not page.is_itemised and (fuller := await self._reader.itemised(page)) != page:
+            (page,) = await self._store([fuller])
+        return page
+
     async def reread(self, period: int) -> None:
         """Read the pages from a period on from TRON again, although they are stored."""
         until = await self._reader.solid_until(self._span_of(period))

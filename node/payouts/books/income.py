@@ -41,6 +41,7 @@ WAITS: Final = 20
 BLOCK_S: Final = 3.0
 NEVER: Final = Millis(1 << 63)
 PROBE_MS: Final = 12_000
+BLOCKS_AT_ONCE: Final = 8
 BEFORE_CREATION_MS: Final = 30 * 86_400_000
 """How far to look for USDT that reached the treasury's address before TRON created the account."""
 CloseProgress = Callable[[str], Awaitable[None]]
@@ -125,6 +126,33 @@ class TransferReader:
         self._scans.clear()
         await self._probe_last_use(page.until, until)
         return pages
+
+    async def itemised(self, page: CashbookPage) -> CashbookPage:
+        """Return a page with all its receipts and times, as far as the TRON nodes still have them.
+
+        Payrolls need neither, so they do not wait for a request per block.
+        """
+        if unlisted := page.unlisted():
+            await self._progress(f"payout period {page.month}: payers")
+            own = [account.address for account in page.accounts]
+            begins, is_thorough = self._span_of(page.month).begins, [*unlisted] != own[:1]
+            with suppress(UnavailableError):
+                transfers = await self._scan(own, begins, page.until, is_thorough=is_thorough)
+                listed = replace(page, receipts=tuple(transfer for transfer in transfers if transfer.sender not in own))
+                page = page if listed.unlisted() else listed
+        blocks = sorted({transfer.block for transfer in (*page.transfers, *page.receipts) if not transfer.time})
+        times = dict[int, Millis]()
+        with suppress(UnavailableError):
+            while blocks:
+                await self._progress(f"payout period {page.month}: dates, {len(blocks)} blocks to go")
+                asked = [partial(self._tron.block, number) for number in blocks[-BLOCKS_AT_ONCE:]]
+                times |= {block.ref.number: block.time for block in await run_concurrently(*asked)}
+                del blocks[-BLOCKS_AT_ONCE:]  # the newest first, because a node prunes the oldest
+
+        def dated(transfers: Iterable[CashbookTransfer]) -> tuple[CashbookTransfer, ...]:
+            return tuple(replace(transfer, time=times.get(transfer.block, transfer.time)) for transfer in transfers)
+
+        return replace(page, transfers=dated(page.transfers), receipts=dated(page.receipts))
 
     async def _probe_last_use(self, since: Millis, until: Millis) -> None:
         """Have the client test the index at the treasury's newest transaction, as it does at the start of any query.
@@ -257,14 +285,15 @@ def _transfer(log: TronLog) -> CashbookTransfer:
 def _extended(page: CashbookPage, transfers: Iterable[CashbookTransfer], until: Millis) -> CashbookPage:
     """Return a page with the transfers up to `until` added."""
     received = {account.address: account.received for account in page.accounts}
-    listed = list(page.transfers)
+    listed, receipts = list(page.transfers), list(page.receipts)
     for transfer in transfers:
         if transfer.sender in received:
             listed.append(transfer)
         else:
             received[transfer.to] += transfer.amount
+            receipts.append(transfer)
     accounts = tuple(replace(account, received=received[account.address]) for account in page.accounts)
-    return CashbookPage(page.month, until, accounts, tuple(listed))
+    return CashbookPage(page.month, until, accounts, tuple(listed), tuple(receipts))
 
 
 def _surpluses(account: Address, balance: int, later: Iterable[CashbookTransfer], view: SolidView) -> set[int]:

@@ -9,7 +9,7 @@ from typing import Annotated, ClassVar, Final
 
 import trio
 
-from consensus.ids import Digest, Millis
+from consensus.ids import Address, Digest, Millis
 from consensus.records import Added, Most, Size, pack, unpack
 from node.exits import explain_os_errors
 from node.files.state_file import OnDamage, StateFile
@@ -35,6 +35,7 @@ class SeenPayment:
     at: Millis
     is_part: Annotated[bool, Added()] = False
     """Whether it is one part of a manual payment. All parts are listed under the payment's ID."""
+    to: Annotated[Annotated[Address, Size(20)] | None, Added()] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +71,7 @@ async def find_payments(
                 name = _whole_of(event.id, payments) if is_part else event.id
                 if name in ours:
                     at = (await tron.block(log.block)).time
-                    payments.append(SeenPayment(name, event.amount, log.txid, at, is_part))
+                    payments.append(SeenPayment(name, event.amount, log.txid, at, is_part, event.to))
         known = PaymentsSeen(end, tuple(payments))
         with explain_os_errors(f"cannot write {file}"):
             await trio.to_thread.run_sync(_write, file, known)

@@ -4,16 +4,15 @@ The money is divided into funds. Each entry changes some of them, and its change
 left. The funds therefore add up to the balances on TRON, and whatever has no explanation is in a fund of its own.
 """
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from consensus.ids import Digest
+from consensus.ids import Address, Digest, Millis
 from consensus.rewards.revenue import STIMULUS, Books, goal
 from node.payouts.books.cashbook_page import DESTROYED, CashbookPage, CashbookTransfer
 from node.payouts.multisig.purposes import PURPOSE_OF_REASON, Purpose
-from node.payouts.payrolls.payroll import Payroll, payment_id
+from node.payouts.payrolls.payroll import Payroll, part_id, payment_id
 from node.payouts.payrolls.payroll_payments import is_payment_of
 from node.text.amounts import format_amount
 from node.tron.routers import PayoutReason
@@ -60,14 +59,26 @@ class EntryKind(StrEnum):
     UNEXPLAINED = "unexplained"
 
 
+class Payee(NamedTuple):
+    """The holder and the payroll that a payment ID belongs to."""
+
+    account: Address
+    period: int
+    payment: Digest
+    """The ID of the whole payment."""
+    part: int = 0
+
+
 class BookEntry(NamedTuple):
     """One line of a statement."""
 
     period: int
+    time: Millis
     kind: EntryKind
     changes: Mapping[Fund, int]
     remark: str = ""
     transfer: CashbookTransfer | None = None
+    payee: Payee | None = None
 
     @property
     def amount(self) -> int:
@@ -102,77 +113,83 @@ class Bookkeeper:
         self.entries = list[BookEntry]()
         self.books = Books()
         """The books of the newest payroll."""
-        self._unpaid = dict[Digest, tuple[int, int]]()
-        """The period and the gross amount of each entitlement that no router has paid, by payment ID."""
+        self._payees = dict[Digest | None, Payee]()
+        self._unpaid = dict[Digest | None, int]()
+        """The gross amount of each entitlement that no router has paid, by payment ID."""
         self._partly_paid = 0
         """The rest of the entitlements that are being paid manually, in parts."""
-        self._balance: int | None = None
+        self._page = CashbookPage(0, Millis(0), ())
 
     def add(self, page: CashbookPage, payroll: Payroll | None) -> None:
-        """Add the next period. `payroll` is None if the period is not closed."""
-        period = page.month
-        opening = sum(account.opening for account in page.accounts)
-        if self._balance is None:
-            self._enter(period, EntryKind.OPENING, {Fund.OTHER: opening}, "the balance before the first period")
-        else:
+        """Add the next period's entries in the order of their times. `payroll` is None if the period is not closed."""
+        before, self._page = self._page, page
+        change = sum(account.opening for account in page.accounts) - sum(before.closing().values())
+        if before.accounts:
             remark = "the cashbook's opening balance differs from the previous closing balance"
-            self._enter(period, EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: opening - self._balance}, remark)
-        self._balance = sum(page.closing().values())
-        self._enter(period, EntryKind.INCOME, {Fund.UNDIVIDED: page.income})
-        deposits = sum(account.received for account in page.accounts[1:])
-        self._enter(period, EntryKind.ROUTER_DEPOSIT, {Fund.OTHER: deposits}, "sent directly to a router")
-        self.entries += self._transfers(page)
+            opening = self._entry(EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: change}, remark)
+        else:
+            opening = self._entry(EntryKind.OPENING, {Fund.OTHER: change}, "the balance before the first period")
+        entries = [opening._replace(time=before.until)]
+        entries += [self._receipt(receipt.to, receipt.amount, receipt) for receipt in page.receipts]
+        entries += [self._receipt(account, amount, None) for account, amount in page.unlisted().items()]
+        entries += [entry for transfer in page.transfers for entry in self._transfer(transfer)]
         if payroll is not None:
-            self._split(page, payroll)
+            entries += self._split(payroll)
+        entries.sort(key=lambda entry: entry.time)
+        self.entries += [entry for entry in entries if entry.transfer is not None or any(entry.changes.values())]
 
-    def _enter(self, period: int, kind: EntryKind, changes: Mapping[Fund, int], remark: str = "") -> None:
-        if any(changes.values()):
-            self.entries.append(BookEntry(period, kind, changes, remark))
+    def _entry(
+        self, kind: EntryKind, changes: Mapping[Fund, int], remark: str = "", transfer: CashbookTransfer | None = None
+    ) -> BookEntry:
+        payee = None if transfer is None else self._payees.get(transfer.payment)
+        return BookEntry(self._page.month, self._page.time_of(transfer), kind, changes, remark, transfer, payee)
 
-    def _transfers(self, page: CashbookPage) -> Iterator[BookEntry]:
-        """Yield an entry for each transfer, but only one for all payouts of a payroll."""
-        own = {account.address for account in page.accounts}
-        counts, gross, net = Counter[int](), Counter[int](), Counter[int]()
-        for transfer in page.transfers:
-            if transfer.to in own:
-                if transfer.payment is None:
-                    remark = f"{format_amount(transfer.amount)} USDT between the treasury and a router"
-                    yield BookEntry(page.month, EntryKind.INTERNAL, {}, remark, transfer)
-                    continue
-                yield BookEntry(page.month, EntryKind.RETURNED, {Fund.OTHER: transfer.amount}, "", transfer)
-            due = None if transfer.payment is None else self._unpaid.get(transfer.payment)
-            if transfer.payment is None or due is None or not is_payment_of(transfer, due[1]):
-                yield self._outside_payroll(page.month, transfer)
-                continue
-            period, amount = self._unpaid.pop(transfer.payment)
-            if transfer.reason == PayoutReason.MANUAL:
-                self._partly_paid += amount
-                yield self._outside_payroll(page.month, transfer)
-            else:
-                counts[period] += 1
-                gross[period] += amount
-                net[period] += transfer.amount
-        for period, count in sorted(counts.items()):
-            changes = {Fund.UNPAID: -gross[period], Fund.FEES: gross[period] - net[period]}
-            yield BookEntry(page.month, EntryKind.PAYOUTS, changes, f"{count} for payout period {period}")
+    def _receipt(self, account: Address, amount: int, transfer: CashbookTransfer | None) -> BookEntry:
+        """Return the entry of a transfer from outside, or of the sum of those that the cashbook does not list."""
+        if account == self._page.accounts[0].address:
+            return self._entry(EntryKind.INCOME, {Fund.UNDIVIDED: amount}, "", transfer)
+        return self._entry(EntryKind.ROUTER_DEPOSIT, {Fund.OTHER: amount}, "sent directly to a router", transfer)
 
-    def _outside_payroll(self, period: int, transfer: CashbookTransfer) -> BookEntry:
+    def _transfer(self, transfer: CashbookTransfer) -> Iterator[BookEntry]:
+        """Yield the entry of a transfer from the treasury or a router, and its return if it pays one of them."""
+        if any(transfer.to == account.address for account in self._page.accounts):
+            if transfer.payment is None:
+                remark = f"{format_amount(transfer.amount)} USDT between the treasury and a router"
+                yield self._entry(EntryKind.INTERNAL, {}, remark, transfer)
+                return
+            yield self._entry(EntryKind.RETURNED, {Fund.OTHER: transfer.amount}, "", transfer)
+        gross = self._unpaid.get(transfer.payment)
+        if gross is None or not is_payment_of(transfer, gross):
+            yield self._outside_payroll(transfer)
+            return
+        del self._unpaid[transfer.payment]
+        if transfer.reason == PayoutReason.MANUAL:
+            self._partly_paid += gross
+            yield self._outside_payroll(transfer)
+        else:
+            changes = {Fund.UNPAID: -gross, Fund.FEES: gross - transfer.amount}
+            remark = f"for payout period {self._payees[transfer.payment].period}"
+            yield self._entry(EntryKind.PAYOUTS, changes, remark, transfer)
+
+    def _outside_payroll(self, transfer: CashbookTransfer) -> BookEntry:
         """Return the entry of a transfer that no batch of a payroll made."""
         if (purpose := PURPOSE_OF_REASON.get(transfer.reason)) is not None:
-            return BookEntry(period, EntryKind.MOVE, {Fund(purpose): -transfer.amount}, purpose.value, transfer)
+            return self._entry(EntryKind.MOVE, {Fund(purpose): -transfer.amount}, purpose.value, transfer)
         if transfer.reason == PayoutReason.MANUAL and transfer.amount <= self._partly_paid:
             self._partly_paid -= transfer.amount
-            return BookEntry(period, EntryKind.MANUAL_PAYMENT, {Fund.UNPAID: -transfer.amount}, "", transfer)
+            if (payee := self._payees.get(transfer.payment)) is not None:
+                self._payees[part_id(payee.payment, payee.part + 1)] = payee._replace(part=payee.part + 1)
+            return self._entry(EntryKind.MANUAL_PAYMENT, {Fund.UNPAID: -transfer.amount}, "", transfer)
         if transfer.payment is not None:
             remark = "a router's payment that matches no unpaid amount in this node's payrolls"
         elif transfer.to == DESTROYED:
             remark = "the token's issuer destroyed the balance of a frozen account"
         else:
             remark = "a transfer that bypassed the routers, so its purpose is unknown"
-        return BookEntry(period, EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: -transfer.amount}, remark, transfer)
+        return self._entry(EntryKind.UNEXPLAINED, {Fund.UNEXPLAINED: -transfer.amount}, remark, transfer)
 
-    def _split(self, page: CashbookPage, payroll: Payroll) -> None:
-        close = payroll.close()
+    def _split(self, payroll: Payroll) -> Iterator[BookEntry]:
+        page, close = self._page, payroll.close()
         changes = {
             Fund.TAXES: close.split.tax,
             Fund.MANAGEMENT: close.split.management,
@@ -182,13 +199,15 @@ class Bookkeeper:
             Fund.REMAINDER: close.books.dust - self.books.dust,
         }
         divided = sum(changes.values())
-        self._enter(page.month, EntryKind.SPLIT, {**changes, Fund.UNDIVIDED: -divided})
+        yield self._entry(EntryKind.SPLIT, {**changes, Fund.UNDIVIDED: -divided})
         remark = (
             f"the payroll divides {format_amount(divided)} USDT, but the income was {format_amount(page.income)}: "
             f"run `lucid-node payroll recompute {page.month}`"
         )
         rest = page.income - divided
-        self._enter(page.month, EntryKind.UNEXPLAINED, {Fund.UNDIVIDED: -rest, Fund.UNEXPLAINED: rest}, remark)
+        yield self._entry(EntryKind.UNEXPLAINED, {Fund.UNDIVIDED: -rest, Fund.UNEXPLAINED: rest}, remark)
         self.books = close.books
         for account, amount in close.entitlements.items():
-            self._unpaid[payment_id(payroll.network, payroll.month, account)] = payroll.month, amount
+            payment = payment_id(payroll.network, payroll.month, account)
+            self._unpaid[payment] = amount
+            self._payees[payment] = Payee(account, payroll.month, payment)

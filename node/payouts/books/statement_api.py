@@ -1,17 +1,19 @@
 """Draws up the treasury's statement from this node's cashbook and payrolls, and serves it as a daemon call."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from itertools import accumulate
 from typing import NamedTuple
 
 import trio
 
-from consensus.ids import Digest
+from consensus.ids import Address, Digest
+from consensus.rewards.revenue import PAYABLE_MIN
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.payouts.books.books_calls import TREASURY_STATEMENT, StatementArguments, StatementEntry, StatementResult
 from node.payouts.books.cashbook_page import CashbookPage
-from node.payouts.books.income import CloseProgress, ignore_progress
+from node.payouts.books.income import NEVER, CloseProgress, ignore_progress
 from node.payouts.books.statement import BookEntry, Bookkeeper, EntryKind, Fund, available_amounts, funds_after
 from node.payouts.multisig.purposes import Purpose
 from node.payouts.multisig.reclaiming import advise_reclaim
@@ -49,63 +51,108 @@ class TreasuryBooks:
         }
         return FinalBooks(available_amounts(funds_after(keeper.entries), keeper.books), payments)
 
-    async def _read(self, progress: CloseProgress) -> tuple[Bookkeeper, list[CashbookPage]]:
+    async def _read(
+        self, progress: CloseProgress, is_shown: Callable[[CashbookPage], bool] = lambda _page: False
+    ) -> tuple[Bookkeeper, list[CashbookPage]]:
+        """Return the books and their pages. Only the pages that are shown need payers and dates from TRON."""
         payrolls = self._payrolls
         keeper = Bookkeeper()
         with suppress(WrongPayrollError):  # the statement shows it
             for period in range(payrolls.payouts.first_month, payrolls.last + 1):
                 await payrolls.known(period, progress)
         async with payrolls.lock:
-            pages = await payrolls.cashbook(progress).since(payrolls.payouts.first_month)
+            cashbook = payrolls.cashbook(progress)
+            pages = await cashbook.since(payrolls.payouts.first_month)
+            pages = [await cashbook.itemised(page) if is_shown(page) else page for page in pages]
             for page in pages:
                 await trio.to_thread.run_sync(keeper.add, page, await payrolls.stored(page.month))
         return keeper, pages
 
+    def _begins(self, page: CashbookPage) -> int:
+        return self._payrolls.span(page.month).begins
+
     async def _statement(self, request: Request[StatementArguments]) -> StatementResult:
-        """Return the statement of one payout period, or of all."""
-        period = request.args.get("month")
-        keeper, pages = await self._read(progress_reporter(request))
-        shown = [page for page in pages if period in (None, page.month)]
-        if not shown:
+        """Return the statement of one payout period or of all, within a range of times."""
+        period, until = request.args.get("month"), request.args.get("until")
+        times = range(request.args.get("since") or 0, NEVER if until is None else until)
+
+        def is_shown(page: CashbookPage) -> bool:
+            return period in (None, page.month) and times.start < page.until and self._begins(page) < times.stop
+
+        keeper, pages = await self._read(progress_reporter(request), is_shown)
+        chosen = [page for page in pages if period in (None, page.month)]
+        if not chosen:
             raise UsageError(
                 f"payout period {period} has no statement: choose one from {pages[0].month} to {pages[-1].month}"
             )
+        # A range before or after the books has no entries, but it has the balances at their start or end.
+        shown = [*filter(is_shown, chosen)] or [chosen[-1 if times.start >= chosen[-1].until else 0]]
+        return await trio.to_thread.run_sync(self._draw_up, keeper, shown, times, pages[-1])
+
+    def _draw_up(
+        self, keeper: Bookkeeper, shown: Sequence[CashbookPage], times: range, newest: CashbookPage
+    ) -> StatementResult:
         first, last = shown[0], shown[-1]
-        earlier = [entry for entry in keeper.entries if entry.period < first.month or entry.kind is EntryKind.OPENING]
-        entries = [
-            entry
-            for entry in keeper.entries
-            if first.month <= entry.period <= last.month and entry.kind is not EntryKind.OPENING
-        ]
-        closing = funds_after([*earlier, *entries])
-        opening = {account.address: account.opening for account in first.accounts}
+        earlier, entries = list[BookEntry](), list[BookEntry]()
+        for entry in keeper.entries:
+            if entry.kind is EntryKind.OPENING or (entry.period, entry.time) < (first.month, times.start):
+                earlier.append(entry)
+            elif (entry.period, entry.time) < (last.month, times.stop):
+                entries.append(entry)
+        funds, closing = funds_after(earlier), funds_after([*earlier, *entries])
+        balances = accumulate((entry.amount for entry in entries), initial=sum(funds.values()))
+        opening = first.balances_before(times.start)
         available = available_amounts(funds_after(keeper.entries), keeper.books)
-        in_routers = dict(pages[-1].closing())
-        in_treasury = in_routers.pop(self._payrolls.payouts.treasury)
+        treasury, in_routers = self._payrolls.payouts.treasury, newest.closing()
+        in_treasury = in_routers.pop(treasury)
+        # Reclaiming costs as much TRX as a payout, so it is not advised for less than the smallest one.
+        worthwhile = {router: held for router, held in in_routers.items() if held >= PAYABLE_MIN}
+        estimated = [page for page in shown if not page.is_itemised and self._begins(page) < times.stop]
+        ends = min(times.stop, last.until)
         return {
             "first": first.month,
             "last": last.month,
-            "until": last.until if last is pages[-1] else self._payrolls.span(last.month).ends,
+            "since": min(ends, max(times.start, self._begins(first))),
+            "until": ends,
             "accounts": [
                 {"address": address.hex(), "opening": opening.get(address, 0), "closing": balance}
-                for address, balance in last.closing().items()
+                for address, balance in last.balances_before(times.stop).items()
             ],
-            "opening": _by_name(funds_after(earlier)),
-            "entries": [_entry(entry) for entry in entries],
+            "opening": _by_name(funds),
+            "entries": [
+                _entry(entry, before + entry.amount, treasury) for entry, before in zip(entries, balances, strict=False)
+            ],
             "closing": _by_name(closing),
             "available": {purpose.value: amount for purpose, amount in available.items()},
             "in_treasury": in_treasury,
-            "reclaimable": advise_reclaim(in_routers),
-            "problems": _problems(entries, closing),
+            "reclaimable": advise_reclaim(worthwhile),
+            "estimated": [page.month for page in estimated],
+            "problems": [*_problems(entries, closing), *self._divided(estimated, times)],
         }
+
+    def _divided(self, estimated: Sequence[CashbookPage], times: range) -> list[str]:
+        """Name the periods of which it is unknown which transfers are within the range."""
+        return [
+            f"the dates divide payout period {page.month}, whose transfers TRON did not all give with their times: "
+            "try again, set tron.nodes to nodes that have those blocks, or choose whole periods"
+            for page in estimated
+            if any(self._begins(page) < edge < page.until for edge in (times.start, times.stop))
+        ]
 
 
 def _by_name(funds: Mapping[Fund, int]) -> dict[str, int]:
     return {fund.value: amount for fund, amount in funds.items()}
 
 
-def _entry(entry: BookEntry) -> StatementEntry:
-    transfer = entry.transfer
+def _entry(entry: BookEntry, balance: int, treasury: Address) -> StatementEntry:
+    transfer, payee = entry.transfer, entry.payee
+    is_receipt = entry.kind in (EntryKind.INCOME, EntryKind.ROUTER_DEPOSIT)
+    if transfer is None:
+        counterparty = None
+        caveat = "the sum of transfers that TRON did not list again, dated at the period's end" if is_receipt else ""
+    else:
+        counterparty = transfer.sender if is_receipt or transfer.to == treasury else transfer.to
+        caveat = "" if transfer.time else "dated at the period's end, because TRON did not give the time"
     return {
         "month": entry.period,
         "kind": entry.kind.value,
@@ -113,7 +160,13 @@ def _entry(entry: BookEntry) -> StatementEntry:
         "changes": _by_name(entry.changes),
         "to": None if transfer is None else transfer.to.hex(),
         "txid": None if transfer is None else transfer.txid.hex(),
-        "remark": entry.remark,
+        "remark": ", ".join(filter(None, (entry.remark, caveat))),
+        "time": entry.time,
+        "counterparty": None if counterparty is None else counterparty.hex(),
+        "account": None if payee is None else payee.account.hex(),
+        "payroll": None if payee is None else payee.period,
+        "fee": entry.changes[Fund.FEES] if entry.kind is EntryKind.PAYOUTS else 0,
+        "balance": balance,
     }
 
 

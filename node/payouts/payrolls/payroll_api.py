@@ -13,7 +13,14 @@ from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.payouts import calls
-from node.payouts.books.books_calls import RECOMPUTE_PAYROLL, PayrollDifference, RecomputeArguments, RecomputeResult
+from node.payouts.books.books_calls import (
+    RECEIVED_PAYMENTS,
+    RECOMPUTE_PAYROLL,
+    PayrollDifference,
+    ReceivedPayments,
+    RecomputeArguments,
+    RecomputeResult,
+)
 from node.payouts.books.income import CloseProgress
 from node.payouts.books.received import SeenPayment
 from node.payouts.payrolls.payroll import (
@@ -40,6 +47,7 @@ class PayrollApi:
         control.register(calls.CHECK_PAYROLL, self._check)
         control.register(RECOMPUTE_PAYROLL, self._recompute)
         control.register(calls.PAYOUTS, self._payouts)
+        control.register(RECEIVED_PAYMENTS, self._received)
 
     async def _payroll(self, request: Request[calls.PayrollArguments]) -> calls.PayrollResult:
         """Calculate a period's payroll (default: the last finished one); return its totals and its file's path."""
@@ -104,6 +112,24 @@ class PayrollApi:
         return {
             "payouts": [{**payout, **_receipt(payout["due"], paid.get(payout["id"], []))} for payout in due],
             "until": seen.until,
+        }
+
+    async def _received(self, _request: Request[NoFields]) -> ReceivedPayments:
+        """Return each transfer that has paid this node's accounts."""
+        seen = await self._closing.received(self._accounts)
+        return {
+            "payer": self._closing.payouts.treasury.hex(),
+            "payments": [
+                {
+                    "id": payment.id.hex(),
+                    "amount": payment.amount,
+                    "txid": payment.txid.hex(),
+                    "time": payment.at,
+                    "to": None if payment.to is None else payment.to.hex(),
+                    "is_part": payment.is_part,
+                }
+                for payment in seen.payments
+            ],
         }
 
 

@@ -58,6 +58,7 @@ for _path, _made_of in PLAIN.items():
     router.add_api_route(_path, _plain(*_made_of), dependencies=[NOT_LOGGED])
 _READS_PROOFS: Final = [needs(Scope.READ_PROOFS), NOT_LOGGED]
 router.add_api_route("/earnings", _plain("earnings.html", earnings.earnings), dependencies=_READS_PROOFS)
+router.add_api_route("/earnings/export.csv", earnings.download_earnings, dependencies=_READS_PROOFS)
 router.add_api_route("/payouts", _plain("payouts.html", payouts.payouts), dependencies=_READS_PROOFS)
 router.include_router(governance.router)
 router.include_router(updates.router)

@@ -1,5 +1,10 @@
 """The earnings page: this node's rewards and payouts, and the latest payroll."""
 
+from typing import Annotated
+
+from fastapi import Query, Request
+from fastapi.responses import Response
+
 from node.accounts.monthly_earnings import fetch_rewards, monthly_totals
 from node.control.client import ask
 from node.exits import CommandError
@@ -7,7 +12,12 @@ from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import ledger_spans
+from node.payouts.books.earnings import COLUMNS, PayoutBooks, earnings_rows, fetch_payouts
 from node.payouts.calls import PAYOUTS, PAYROLL
+from node.text.csv_files import DateRange, encode_csv
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import download_headers, localizer_of
+from node.web.session_pages.sessions import selection
 
 
 def earnings(home: Home) -> dict[str, object]:
@@ -25,3 +35,20 @@ def earnings(home: Home) -> dict[str, object]:
         }
     except CommandError as error:
         return values | {"payouts": [], "payroll": None, "unknown": str(error)}
+
+
+async def download_earnings(
+    request: Request, ask: DaemonClientDep, first: Annotated[str, Query(alias="from")] = "", to: str = ""
+) -> Response:
+    """Download the file of `earnings --csv`, for a spreadsheet in the reader's locale."""
+    chosen = selection(first.strip(), to.strip(), "", (), held=False)
+    dates = DateRange(chosen.begin, chosen.end, zone=None)
+    table = await ask.run_in_thread(_earnings_file, dates, str(localizer_of(request).locale))
+    return Response(table, media_type="text/csv", headers=download_headers("lucid-earnings.csv"))
+
+
+def _earnings_file(home: Home, dates: DateRange, locale: str) -> bytes:
+    """Raise CommandError if the payouts are unknown, because a download cannot warn that it is incomplete."""
+    rewards, last = fetch_rewards(home)
+    books = PayoutBooks() if current_payouts(joined_network(home)) is None else fetch_payouts(home)
+    return encode_csv(COLUMNS, earnings_rows(rewards, books, dates, last["now"]), locale)

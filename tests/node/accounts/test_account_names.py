@@ -23,7 +23,7 @@ OWN, FORMER, OF_BOB, OF_EVE, OF_POOL = (Address(bytes([at]) * 20) for at in rang
 def state(members, joining=None, pools=None):
     registry = genesis_registry(members, members)._replace(pools=pools or {})
     registrations = {node: replace(REGISTRATION, node=node, address=to) for node, to in (joining or {}).items()}
-    at = SimpleNamespace(registry=registry, joining={})
+    at = SimpleNamespace(registry=registry, joining={}, epoch=1)
     return SimpleNamespace(checkpoint=at, happened=SimpleNamespace(registrations=registrations))
 
 

@@ -1,6 +1,5 @@
 """This node's own rewards are grouped by the month they arrived in, and the CSV opens in a spreadsheet unchanged."""
 
-import argparse
 from io import StringIO
 from pathlib import Path
 from typing import Any
@@ -11,6 +10,7 @@ import trio
 from consensus.ids import Address, Millis
 from node.accounts.rewards_api import RewardsApi
 from node.chain.execution.index import number_key
+from node.cli import parser
 from node.commands.money import earnings
 from node.control.server import ControlServer
 from node.exits import UsageError
@@ -53,10 +53,10 @@ def test_earnings_table_has_a_row_per_month_and_csv_a_row_per_reward(
         del progress
         return trio.run(checked_call, control, call, args)
 
-    monkeypatch.setattr(earnings, "ask", ask)
+    monkeypatch.setattr("node.payouts.books.earnings.ask", ask)
     monkeypatch.setattr("node.accounts.monthly_earnings.ask", ask)
     out, file = StringIO(), tmp_path / "rewards.csv"
-    said = argparse.Namespace(since=None, csv=str(file))
+    said = parser().parse_args(["earnings", "--csv", str(file)])
     assert earnings.earnings(said, Home(tmp_path), Console(out=out)) == 0
     lines = out.getvalue().splitlines()
     assert [line.split() for line in lines[1:3]] == [

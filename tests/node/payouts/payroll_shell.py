@@ -8,12 +8,14 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.ids import Millis
+from consensus.ids import Address, Millis
+from node.accounts.account_names import store_owners
 from node.accounts.rewards_api import RewardsApi
 from node.cli import parser
-from node.commands.money import earnings, payroll, statement
+from node.commands.money import payroll, statement
 from node.control.server import ControlServer
 from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
 from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.payrolls.payroll_api import PayrollApi
 from node.payouts.payrolls.period_close import PayrollCalculator
@@ -48,10 +50,18 @@ class Shell:
             return trio.run(checked_call, control, call, args, None if fd is None else os.dup(fd), on_progress)
 
         monkeypatch.setattr(payroll, "ask", ask)
-        monkeypatch.setattr(earnings, "ask", ask)
+        monkeypatch.setattr("node.payouts.books.earnings.ask", ask)
         monkeypatch.setattr(statement, "ask", ask)
         monkeypatch.setattr("node.accounts.monthly_earnings.ask", ask)
 
     def run(self, *words: str, as_json: bool = False) -> tuple[int, str]:
         args, out = parser().parse_args(words), StringIO()
         return args.handler(args, self.home, Console(out=out, as_json=as_json)), out.getvalue()
+
+
+def name_members(home: Home, names: dict[Address, str]) -> None:
+    """Store a node for each account, as the daemon does, and give it a name."""
+    nodes = {account.hex(): [account.hex().ljust(64, "0")] for account in names}
+    store_owners(home.payrolls, {"own": [], "nodes": nodes, "pools": {}})
+    for account, name in names.items():
+        PeerNames(home.names).set(nodes[account.hex()][0], name)

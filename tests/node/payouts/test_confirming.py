@@ -16,8 +16,8 @@ from node.commands.confirming import describe_cost, explain_interruption
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.data_directory import Home
-from node.network_spec.membership import current_payouts, joined_network, network_of
-from node.network_spec.network_file import TIMINGS, Carrier, Mode
+from node.network_spec.membership import current_payouts, joined_network, load, network_of
+from node.network_spec.network_file import TIMINGS, Carrier, Mode, stage_of, stages_of
 from node.payouts.batches.batch import Approval, BatchFile, read_batch
 from node.payouts.batches.batch_api import PayoutSetupApi
 from node.payouts.batches.kyc import kyc_hash
@@ -63,20 +63,31 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
             await run(*setup, "--most-payment", "100.000")
         with pytest.raises(UnavailableError, match=rf"account has 2: send [\d.]+ TRX to {format_address(ME)}$"):
             await run(*setup)
-        assert f"TRX to {format_address(ME)} first" in (await run(*setup, answer="n\n"))[1]
+        assert f"TRX to {format_address(ME)} first" in (await run(*setup, answer="n\nn\n"))[1]
         await on.done(TrxTransfer(on.payouts.treasury, ME, 1_998 * TRX))
-        code, said = await run(*setup, answer="n\n")
+        code, said = await run(*setup, answer="y\nn\n")
         assert (code, revision.exists(), (await on.tron.account(ME)).sun) == (1, False, 2_000 * TRX)
         for part in ("is taken as an account of this network", "limit per payment  100000 USDT", "It costs up to"):
             assert part in said
-        assert (await run(*setup))[0] == 0
+        assert said.index("40 USDT are shared") < said.index("Lucid 0.3.0 or later") < said.index("Create them?")
+        for options, answer, version in (
+            ((), "y\ny\n", 2),
+            ((), "n\ny\n", 1),
+            (("--payroll", "2"), None, 2),
+            (("--yes",), "", 1),
+            ((), None, 1),
+        ):
+            revision.unlink(missing_ok=True)
+            assert (await run(*setup, *options, answer=answer))[0] == 0
+            terms = load(revision)[1]
+            assert (stage_of(terms, 0).payroll_version, len(stages_of(terms))) == (version, version)
         nursery.cancel_scope.cancel()
 
     home.network.write_bytes(revision.read_bytes())
     batch, people = write_batch(home, tmp_path), tmp_path / "people.csv"
     bob, attest = format_address(BOB), ("payout", "attest", batch, "--approved", people)
     await run("payout", "attest", batch, "--template", people)
-    assert people.read_text() == f"account,reference,status\n{bob},,\n"
+    assert people.read_text() == f"account,reference,status,member\n{bob},,,\n"
     with pytest.raises(UsageError, match="has not been filled in"):
         await run(*attest)
     people.write_text(f"account,reference,status\n{bob},passport 7,\n")

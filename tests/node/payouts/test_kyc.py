@@ -88,12 +88,18 @@ def test_only_an_affirmative_status_approves(heading: str, ann: str, bob: str, e
     assert kyc.withheld[parse(BOB)].startswith(("line 3 ", "line 4 "))
 
 
-def test_template_approves_nobody_until_it_is_filled_in() -> None:
-    text = template([parse(ANN), parse(BOB)])
+@pytest.mark.parametrize("name", ["Ann", "approved", "rejected", "=1+1", "007", 'Müller; "Bob", ok)', BOB, "# 4711"])
+def test_template_approves_nobody_until_it_is_filled_in_whatever_the_names(name: str) -> None:
+    text = decode_list(template([parse(ANN), parse(BOB)], {parse(ANN): name}), "list")
+    assert name.replace('"', '""') in text.splitlines()[1]
     with pytest.raises(UsageError, match="has not been filled in"):
         read_kyc_list(text, "list")
     filled = text.replace(",,", ",passport 7,approved", 1)
-    assert read_kyc_list(filled, "list").approved == {parse(ANN): "passport 7"}
+    without_headings = filled.partition("\n")[2]
+    without_names = f"account,reference,status\n{ANN},passport 7,approved\n{BOB},,\n"
+    for listed in (filled, without_headings, without_names):
+        assert read_kyc_list(listed, "list").approved == {parse(ANN): "passport 7"}
+    assert not read_kyc_list(text.replace(",,", ",passport 7,", 1), "list").approved
 
 
 def test_hash_needs_a_secret_that_survives_rotation_and_export() -> None:

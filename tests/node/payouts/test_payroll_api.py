@@ -91,10 +91,12 @@ def test_earnings_show_due_paid_and_carried_over_amounts(tmp_path: Path, monkeyp
     ]
     rows = list(csv.DictReader(StringIO(sheet.read_text())))
     assert [row["lucid"] for row in rows if not row["payroll"]] == ["5"]
-    assert [(row["payroll"], row["usdt_due"], row["usdt_paid"], row["rolls_on"]) for row in rows if row["payroll"]] == [
-        ("1", "60.000000", "58.000000", "no"),
-        ("1", "15.000000", "", "no"),
-        ("2", "2.666666", "", "yes"),
-        ("2", "0.666666", "", "yes"),
+    columns = ("kind", "payroll", "usdt_earned", "usdt_due", "usdt_paid", "usdt_balance", "rolls_on")
+    assert [tuple(row[column] for column in columns) for row in rows if row["payroll"]] == [
+        ("share", "1", "60.000000", "0.000000", "", "60.000000", "no"),
+        ("share", "1", "15.000000", "15.000000", "", "75.000000", "no"),
+        ("payment", "1", "0.000000", "60.000000", "58.000000", "15.000000", "no"),
+        ("share", "2", "2.666666", "2.666666", "", "17.666666", "yes"),
+        ("share", "2", "0.666666", "0.666666", "", "18.333332", "yes"),
     ]
     assert [row["time"] for row in rows if row["usdt_paid"]] == ["2027-01-15T08:02:00Z"]
