@@ -185,6 +185,13 @@ def test_members_are_named_and_dust_is_not_worth_reclaiming(shell):
     )
 
 
+def test_requests_are_listed_with_their_members(shell, monkeypatch):
+    name_members(shell.home, {OTHER: "Bob"})
+    requests = [{"account": format_address(account), "to": None, "fee_share": 9} for account in (OTHER, BOUGHT)]
+    monkeypatch.setattr("node.commands.money.payout_requests.ask", lambda *_: {"month": 1, "requests": requests})
+    assert [line.split()[-1] for line in shell.run("payout", "requests", "1")[1].splitlines()] == ["member", "Bob", "%"]
+
+
 async def test_the_web_ui_downloads_the_same_rows_in_the_readers_locale(shell, tmp_path, monkeypatch):
     monkeypatch.setattr("node.web.payout_pages.earnings.current_payouts", lambda _terms: PAYOUTS)
     expected = await trio.to_thread.run_sync(export, shell, "earnings", "--locale", "de", "--time-zone", "local")

@@ -169,7 +169,7 @@ async def test_payments_are_queried_once_and_only_those_on_tron_are_reported(tmp
     ]
     received = await one.received([ME])
     assert received == PaymentsSeen(
-        Millis(period_end(3)), (SeenPayment(first, 59 * USDT, first, Millis(period_end(1) + 5)),)
+        Millis(period_end(3)), (SeenPayment(first, 59 * USDT, first, Millis(period_end(1) + 5), to=ME),)
     )
     assert {*tron.asked} == {(period_end(1), period_end(3))}
     assert await one.received([ME]) == received

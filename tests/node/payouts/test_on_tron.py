@@ -88,7 +88,7 @@ async def test_only_solid_blocks_count_for_income_and_payments(tmp_path: Path) -
         file = tmp_path / "received"
         assert (await find_payments(asked, payouts, file, {name}, begins, ends)).payments == (), "it is not solid yet"
         (seen,) = (await find_payments(asked, payouts, file, {name}, begins, await later())).payments
-        assert seen == SeenPayment(name, 58 * USDT, txid(paid.raw), seen.at)
+        assert seen == SeenPayment(name, 58 * USDT, txid(paid.raw), seen.at, to=WORKER)
         assert ends < seen.at < (await asked.newest()).time
 
 
