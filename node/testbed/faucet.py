@@ -48,7 +48,7 @@ class Faucet:
     async def usdt(self) -> Address:
         """Deploy a test token, whose whole supply belongs to the faucet."""
         return transactions.deployed_at(
-            await self.execute(transactions.Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address
+            await self.execute(routers.deployment(self.address, routers.worthless_usdt(10**15), "USDT")), self.address
         )
 
     async def pay(self, usdt: Address, to: Address, amount: int) -> None:

@@ -21,6 +21,10 @@ _SPECS: Final = {
     "Transaction": "1 bytes raw, 2* bytes signatures",
     "TransferContract": "1 bytes owner, 2 bytes to, 3 i64 sun",
     "TriggerSmartContract": "1 bytes owner, 2 bytes contract, 3 i64 value, 4 bytes data",
+    "AbiParameter": "1 bool indexed, 2 bytes name, 3 bytes type",
+    "AbiEntry": (
+        "1 bool anonymous, 3 bytes name, 4* AbiParameter inputs, 5* AbiParameter outputs, 6 i32 type, 8 i32 mutability"
+    ),
     "Abi": "1* bytes entries",
     "SmartContract": (
         "1 bytes owner, 3 Abi abi, 4 bytes code, 5 i64 value, 6 i64 caller_percent, 7 bytes name, 8 i64 owner_energy"

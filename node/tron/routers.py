@@ -20,13 +20,14 @@ from consensus.ids import Address, Digest, keccak256
 from node.ethereum.abi import AbiError, decode, encode
 from node.text.amounts import format_amount
 from node.tron.addresses import format_address
-from node.tron.transactions import message_digest
+from node.tron.transactions import Deploy, encode_abi, message_digest
 
 UNLIMITED: Final = (1 << 64) - 1
 """The value of a cap that imposes no limit."""
 CHANGE_DELAY_S: Final = 2 * 86_400
 """The time between proposing and applying a change of keys or caps (`changeDelay` in PayoutRouter2.sol)."""
 SETTINGS_TYPES: Final = ("address", "address", "uint64", "uint64", "uint64")
+_DEPLOYED: Final = ("PayoutRouter2", "PayoutRouterKYC2", "PayoutRouterV0", "PayoutRouterKYC", "TestUSDT")
 
 
 class PayoutReason(IntEnum):
@@ -129,10 +130,19 @@ def runtime_template(contract: str) -> bytes:
     return creation[creation.index(bytes.fromhex("f3fe6080604052")) + 2 :]  # RETURN, INVALID, then solc's prologue
 
 
+def deployment(owner: Address, code: bytes, name: str) -> Deploy:
+    """Return the operation that deploys a router or the test token, with the ABI that other clients need to use it."""
+    contract = next(contract for contract in _DEPLOYED if code.startswith(_creation(contract)))
+    return Deploy(owner, code, name, abi=encode_abi(_artifact(contract)["abi"]))
+
+
 @cache
 def _creation(contract: str) -> bytes:
-    artifact = json.loads(files("contracts").joinpath("tron", "built", f"{contract}.json").read_text(encoding="utf-8"))
-    return bytes.fromhex(artifact["creation"])
+    return bytes.fromhex(_artifact(contract)["creation"])
+
+
+def _artifact(contract: str) -> Any:
+    return json.loads(files("contracts").joinpath("tron", "built", f"{contract}.json").read_text(encoding="utf-8"))
 
 
 # ------------------------------------------------------------------ calls

@@ -8,7 +8,7 @@ money. Decoding accepts only the canonical encoding that `draft` produces, so a 
 Source: tronprotocol/protocol, core/Tron.proto; tronprotocol/tips, TIP-16 (permissions), TIP-467 (staking).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
@@ -25,6 +25,9 @@ EXPIRES_MS_MAX: Final = 24 * 3_600_000
 """The latest expiry that TRON accepts, counted from its newest block."""
 _URL: Final = b"type.googleapis.com/protocol."
 _MOST: Final = (1 << 63) - 1
+_ENTRY_TYPES: Final = ("", "constructor", "function", "event", "fallback", "receive", "error")
+_MUTABILITIES: Final = ("", "pure", "view", "nonpayable", "payable")
+"""The enums of SmartContract.ABI.Entry, in core/contract/smart_contract.proto."""
 
 
 class Staked(IntEnum):
@@ -70,6 +73,8 @@ class Deploy(NamedTuple):
     """The callers' share of the energy cost."""
     owner_energy: int = 10_000_000
     """The most energy that the contract's owner pays for one call."""
+    abi: tuple[bytes, ...] = ()
+    """The contract's interface (`encode_abi`), which TRON stores for wallets and explorers. It has no other effect."""
 
 
 class FreezeTrx(NamedTuple):
@@ -215,6 +220,35 @@ def deployed_at(raw: bytes, owner: Address) -> Address:
     return Address(keccak256(txid(raw) + PREFIX + owner)[12:])
 
 
+def encode_abi(entries: Sequence[Mapping[str, Any]]) -> tuple[bytes, ...]:
+    """Convert the ABI that solc writes to the entries of a `Deploy`.
+
+    TRON's form has no components, so a struct's type is written out as in a signature.
+    """
+
+    def type_of(parameter: Mapping[str, Any]) -> str:
+        members = ",".join(map(type_of, parameter.get("components", ())))
+        return str(parameter["type"]).replace("tuple", f"({members})")
+
+    def parameters(listed: Sequence[Mapping[str, Any]]) -> list[dict[str, object]]:
+        return [
+            {"indexed": one.get("indexed", False), "name": one["name"].encode(), "type": type_of(one).encode()}
+            for one in listed
+        ]
+
+    return tuple(
+        message("AbiEntry")(
+            anonymous=entry.get("anonymous", False),
+            name=entry.get("name", "").encode(),
+            inputs=parameters(entry.get("inputs", ())),
+            outputs=parameters(entry.get("outputs", ())),
+            type=_ENTRY_TYPES.index(entry["type"]),
+            mutability=_MUTABILITIES.index(entry.get("stateMutability", "")),
+        ).SerializeToString()
+        for entry in entries
+    )
+
+
 def operations_of(*kinds: type[Operation]) -> bytes:
     """Return the bit mask that lets a TRON account permission perform the given kinds of operation."""
     bits = sum(1 << _FORMS[kind].number for kind in kinds)
@@ -324,7 +358,7 @@ def _lent(kind: type[Delegate | Undelegate], number: int, name: str) -> _Form:
 def _deployed(operation: Deploy) -> dict[str, object]:
     contract = {
         "owner": PREFIX + operation.owner,
-        "abi": {},
+        "abi": {"entries": operation.abi},
         "code": operation.code,
         "value": operation.value,
         "caller_percent": operation.caller_percent,
@@ -338,7 +372,7 @@ def _read_deployed(message: Any) -> Deploy:
     new = message.contract
     owner = _address(message.owner)
     name = new.name.decode()
-    return Deploy(owner, new.code, name, new.value, new.caller_percent, new.owner_energy)
+    return Deploy(owner, new.code, name, new.value, new.caller_percent, new.owner_energy, tuple(new.abi.entries))
 
 
 _FORMS: Final[dict[type[Operation], _Form]] = {

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from eth_abi import encode
 from tronpy import Contract, Tron
-from tronpy.exceptions import BadSignature
+from tronpy.exceptions import BadSignature, TvmError
 from tronpy.keys import PrivateKey
 from tronpy.providers import HTTPProvider
 
@@ -38,6 +38,17 @@ seen["paid"] = submit(token.functions.transfer.with_owner(me)(bank, 5_000_000), 
 seen["balance"] = token.functions.balanceOf(bank)
 seen["staked"] = submit(client.trx.freeze_balance(me, 1_000 * TRX, "ENERGY"), owner)
 seen["energy"] = client.get_account_resource(me)["EnergyLimit"]
+seen["bandwidth"] = client.get_bandwidth(me)
+submit(client.trx.delegate_resource(me, bank, 10 * TRX, "ENERGY"), owner)
+seen["lent"] = client.get_delegated_resource_v2(me, bank)["delegatedResource"]
+seen["borrowers"] = client.get_delegated_resource_account_index_v2(me)["toAccounts"]
+seen["lists"] = client.list_nodes(), client.list_witnesses()
+(transferred,) = token.events.Transfer.process_receipt(seen["paid"])
+seen["event"] = transferred["args"]
+try:
+    token.functions.transfer.with_owner(me)(bank, 10**13).fee_limit(100 * TRX).build().sign(owner).broadcast().result()
+except TvmError as error:
+    seen["reverted"] = str(error)
 permissions = client.get_account_permission(me)
 keys = [{"address": key.public_key.to_base58check_address(), "weight": 1} for key in signers]
 operations = (1 << 31).to_bytes(32, "little").hex()

@@ -35,6 +35,8 @@ from pipeline.sealing.seal import expand, extract
 
 DEPLOY_MOST: Final = 500 * TRX
 """The larger router takes 1.5 million energy to deploy (contracts/energy.json): 150 TRX at 100 sun per unit."""
+BANDWIDTH_SPARE: Final = 20 * TRX
+"""The part of that for a router's code and ABI, at 1,000 sun per byte. A fee limit covers only energy."""
 TREASURY_SPARE: Final = 10 * TRX
 """The treasury's funds beyond the fee for changing its permissions: for bandwidth and a first transfer."""
 LASTS_MS: Final = 600_000
@@ -198,9 +200,8 @@ class PayoutSetup:
 
     async def _deploy(self, name: str, code: bytes, attempt: Key = ()) -> Address:
         await self._progress(f"creating the {name.replace('_', ' ')}")
-        raw = await self._send_once(
-            name, transactions.Deploy(self.author, code, name), self._secret, DEPLOY_MOST, attempt
-        )
+        operation = routers.deployment(self.author, code, name)
+        raw = await self._send_once(name, operation, self._secret, DEPLOY_MOST - BANDWIDTH_SPARE, attempt)
         return transactions.deployed_at(raw, self.author)
 
     async def _send_once(
@@ -215,7 +216,7 @@ class PayoutSetup:
             await self._outbox.put(
                 {key: transactions.SignedTransaction(raw, (sign_digest(secret, transactions.txid(raw)),))}
             )
-        elif transactions.read(row.raw).operation != operation:
+        elif _without_abi(transactions.read(row.raw).operation) != _without_abi(operation):
             raise UsageError(
                 f"an unfinished set-up used different values for the step “{name}”: "
                 "repeat the command with the same options"
@@ -231,3 +232,8 @@ class PayoutSetup:
                 f"the step “{name}” failed on TRON ({row.reason or 'it expired'}): repeat the command"
             )
         return row.raw
+
+
+def _without_abi(operation: transactions.Operation) -> transactions.Operation:
+    """Return what must match for a step to be continued. Releases up to 0.6.0 deploy routers without their ABI."""
+    return operation._replace(abi=()) if isinstance(operation, transactions.Deploy) else operation

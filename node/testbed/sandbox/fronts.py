@@ -38,8 +38,12 @@ SOLID_ENDPOINTS: Final = HISTORY_QUERIES | {
     "getaccount",
     "getblock",
     "getcandelegatedmaxsize",
+    "getassetissuelist",
+    "getdelegatedresourceaccountindexv2",
+    "getdelegatedresourcev2",
     "getnodeinfo",
     "getnowblock",
+    "listwitnesses",
     "triggerconstantcontract",
 }
 """The endpoints that also exist under /walletsolidity."""

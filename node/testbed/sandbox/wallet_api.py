@@ -15,6 +15,7 @@ from node.testbed.sandbox import ledger, tvm
 from node.testbed.sandbox.blocks import VERSION, Sandbox, SandboxBlock, txid
 from node.testbed.sandbox.fronts import Front
 from node.testbed.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha256, to_json, without_zeros
+from node.text.base58 import encode_base58
 from node.tron.addresses import format_address, parse
 
 RequestFields = Mapping[str, object]
@@ -126,6 +127,12 @@ class WalletApi:
         }
         return {"block": head, "solidityBlock": solid, "configNodeInfo": config}
 
+    def listnodes(self, _asked: RequestFields) -> dict[str, object]:
+        """List nothing, which java-tron writes as an empty object. The sandbox has no peers, witnesses or TRC-10."""
+        return {}
+
+    listwitnesses = getassetissuelist = getassetissuebyaccount = listnodes
+
     def getchainparameters(self, _asked: RequestFields) -> dict[str, object]:
         rows = [without_zeros({"key": key, "value": value}) for key, value in self._world.parameters.items()]
         return {"chainParameter": rows}
@@ -187,6 +194,29 @@ class WalletApi:
             response[f"{name}Limit"] = self._world.limit(address, kind)
         return without_zeros(response)
 
+    def getaccountnet(self, asked: RequestFields) -> dict[str, object]:
+        return {name: value for name, value in self.getaccountresource(asked).items() if "Net" in name}
+
+    def getdelegatedresourcev2(self, asked: RequestFields) -> dict[str, object]:
+        lender, borrower = (parse(str(asked[name])) for name in ("fromAddress", "toAddress"))
+        lent = {
+            f"frozen_balance_for_{name}": sun
+            for kind, name in ((ledger.BANDWIDTH, "bandwidth"), (ledger.ENERGY, "energy"))
+            if (sun := self._world.loans.get((lender, borrower, kind)))
+        }
+        accounts = {"from": self._address(asked, lender), "to": self._address(asked, borrower)}
+        return {"delegatedResource": [{**accounts, **lent}]} if lent else {}
+
+    def getdelegatedresourceaccountindexv2(self, asked: RequestFields) -> dict[str, object]:
+        address = parse(str(asked["value"]))
+        pairs = dict.fromkeys((Address(loan[0]), Address(loan[1])) for loan, sun in self._world.loans.items() if sun)
+        response: dict[str, object] = {
+            "account": self._address(asked, address),
+            "fromAccounts": [self._address(asked, lender) for lender, borrower in pairs if borrower == address],
+            "toAccounts": [self._address(asked, borrower) for lender, borrower in pairs if lender == address],
+        }
+        return without_zeros(response)
+
     def getcandelegatedmaxsize(self, asked: RequestFields) -> dict[str, object]:
         address = parse(str(asked["owner_address"]))
         kind = _integer(asked, "type", ledger.BANDWIDTH)
@@ -230,11 +260,15 @@ class WalletApi:
         result: dict[str, object] = {"result": True}
         if is_refused := ran.result != "SUCCESS":
             result |= _result(asked, "", "REVERT opcode executed")
+        logs = ledger.log_json(ran)
+        for log in logs if asked.get("visible") else ():  # unlike a receipt's, these addresses lack TRON's prefix
+            address = bytes.fromhex(log["address"])
+            log["address"] = encode_base58(address + sha256(sha256(address))[:4])
         response = {
             "energy_used": ran.energy,
             "energy_penalty": ran.penalty,
             "constant_result": [ran.output.hex()],
-            "logs": ledger.log_json(ran),
+            "logs": logs,
         }
         return {
             "result": result,
@@ -261,9 +295,13 @@ class WalletApi:
         return {} if entry is None or entry[0].number > self._head.number else self._transaction(asked, *entry)
 
     def _info(self, asked: RequestFields, receipt: ledger.TransactionInfo) -> dict[str, object]:
-        response = dict(receipt)
+        response: dict[str, object] = dict(receipt)
         if "contract_address" in receipt:
             response["contract_address"] = self._address(asked, parse(receipt["contract_address"]))
+        if asked.get("visible") and "log" in receipt:
+            response["log"] = [{**log, "address": format_address(parse(log["address"]))} for log in receipt["log"]]
+        if asked.get("visible") and "resMessage" in receipt:
+            response["resMessage"] = bytes.fromhex(receipt["resMessage"]).decode()
         return response
 
     def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, object]:

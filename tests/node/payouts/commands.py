@@ -10,12 +10,13 @@ from node.home.data_directory import Home
 from node.text.console import Console
 
 
-async def typed(home: Home, *words: str) -> tuple[int, str]:
+async def typed(home: Home, *words: str, as_json: bool = False) -> tuple[int, str]:
     """Run a command, and return its exit code and all that it printed."""
     output = StringIO()
 
     def run() -> int:
-        return Invocation(_lazy_parser(), words).run(home, Console(out=output, err=output), lambda _directory: None)
+        console = Console(as_json=as_json, out=output, err=output)
+        return Invocation(_lazy_parser(), words).run(home, console, lambda _directory: None)
 
     try:
         return await trio.to_thread.run_sync(run), output.getvalue()

@@ -40,6 +40,12 @@ async def test_both_clients_pay_stake_and_multisign_with_the_same_results(tmp_pa
         together = seen["together"]["receipt"]
         assert together["net_fee"] == 414_000, name  # the permission ID, and 67 bytes per signature
         assert seen["together"]["fee"] == 414_000 + together["energy_fee"] + 1_000_000, name
+    seen = said["tronpy"]
+    me, bank = seen["event"]["from"], seen["event"]["to"]
+    assert (seen["event"]["value"], seen["reverted"]) == (5_000_000, "REVERT opcode executed")
+    assert (seen["lent"], seen["borrowers"]) == ([{"from": me, "to": bank, "frozen_balance_for_energy": 10**7}], [bank])
+    assert 0 < seen["bandwidth"] < 600
+    assert seen["lists"] == [[], []]
     (event,) = said["tronweb"]["events"]
     assert (event["event_name"], event["result"]["value"]) == ("Transfer", "5000000")
     assert said["tronweb"]["place"][0] == said["tronweb"]["place"][1]
