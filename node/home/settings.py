@@ -559,7 +559,8 @@ class Config:
         'http://ADDRESS.onion". They are queried through tor, unless they are on this machine, and a response is '
         "trusted only if they agree. Options follow a URL after commas: solidity=PORT and jsonrpc=PORT for "
         "java-tron's other ports, key-file=FILE or key=KEY for an API key, and rate=N for the most requests per "
-        "second. See docs/reference/tron-nodes.md.",
+        "second. If this is empty, the node reads its own pay from any that the network's author suggests. "
+        "See docs/reference/tron-nodes.md.",
         TextFormat(
             rf"|{_TRON_NODE}(?: {_TRON_NODE})*",
             "URLs such as https://HOST or https://HOST,rate=3, separated by spaces, or empty",

@@ -6,11 +6,14 @@ from typing import Final
 
 from consensus.rewards.revenue import USDT
 from node.commands.confirming import add_yes, confirm_irreversible, describe_cost, explain_interruption
+from node.commands.money.payout_stages import describe_suggestion
+from node.commands.money.payroll_choice import add_payroll_option, choose_reference_fee
 from node.commands.operation.network import write_terms
 from node.commands.options import CommandParser, logged
 from node.control.client import ask
 from node.exits import NO
 from node.home.data_directory import Home
+from node.network_spec.stage_revisions import check_suggestion
 from node.payouts.calls import REVIEW_SETUP, FoundPayoutsArguments, SetupReview
 from node.payouts.stages.authoring import set_up_payouts, terms_to_set_up
 from node.text import value_parsers
@@ -25,6 +28,7 @@ _USUAL_CAP: Final = 1_000 * USDT
 def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create the treasury and the routers on TRON, and write a network file that names them."""
     terms = terms_to_set_up(home, args.passphrase_file)
+    check_suggestion(terms, args.suggest_nodes)
     asked = FoundPayoutsArguments(
         usdt=args.usdt,
         signers=args.signer,
@@ -37,12 +41,14 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"Warning: {key} is taken as an account of this network. "
             "The Ethereum address of an exchange or a Ledger cannot sign on TRON."
         )
-    lines = describe_setup(asked, ask(home.path, REVIEW_SETUP, asked))
+    review = ask(home.path, REVIEW_SETUP, asked)
+    fee = choose_reference_fee(console, args.payroll, 0, yes=args.yes)
+    lines = [*describe_suggestion(args.suggest_nodes), *describe_setup(asked, review)]
     if not confirm_irreversible(console, lines, "Create them?", "nothing was created", yes=args.yes):
         return NO
     progress = console.progress("Setting up")
     with explain_interruption("repeat the command with the same options to continue"):
-        later = set_up_payouts(home, terms, asked, progress.show)
+        later = set_up_payouts(home, terms, asked, progress.show, fee, args.suggest_nodes)
     progress.end()
     console.say(f"The treasury is {format_address(later.payouts.treasury)}. USDT sent to it is this network's income.")
     return write_terms(later, args, home, console)
@@ -74,10 +80,10 @@ def define_setup(parser: CommandParser) -> None:
     """Define `lucid-node payout setup`."""
     parser.describe(
         logged(setup),
-        "Only the network's author can do this. It shows what it will create and the cost, asks for confirmation on a "
-        "terminal, and writes a new revision of the network file that names these accounts.",
+        "Only the network's author can do this. It shows how income is split, what it will create and the cost, asks "
+        "for confirmation on a terminal, and writes a new revision of the network file that names these accounts.",
         examples=[
-            "lucid-node payout setup --usdt USDT_CONTRACT --signer SIGNER_1 SIGNER_2 SIGNER_3 --compliance KYC_ACCOUNT"
+            "lucid-node payout setup --usdt USDT --signer SIGNER_1 SIGNER_2 SIGNER_3 --compliance KYC_KEY --payroll 2"
         ],
     )
     parser.add_argument("--usdt", metavar="TRON-ACCOUNT", required=True, help="the address of the USDT contract")
@@ -121,5 +127,14 @@ def define_setup(parser: CommandParser) -> None:
         default=0,
         help="the first payout period whose income is shared (default: 0)",
     )
+    add_payroll_option(parser, "1")
+    parser.add_argument(
+        "--suggest-nodes",
+        metavar="URL",
+        nargs="+",
+        default=(),
+        help="TRON nodes for the members that configure none, as with `payout suggest-nodes`",
+    )
+    parser.keep_abbreviations("--signer")
     parser.add_argument("--out", metavar="FILE", help="the network file to write (default: NAME.network)")
     add_yes(parser)

@@ -1,20 +1,22 @@
-"""The commands that change a network's payouts with a signed revision: `payout go-live`, `migrate` and `upgrade`."""
+"""The commands that change a network's payouts with a signed revision, such as `payout go-live` and `upgrade`."""
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, cast
 
 from node.commands.confirming import add_yes, describe_cost, explain_interruption
 from node.commands.following import follow_revision
+from node.commands.money.payroll_choice import add_payroll_option, choose_reference_fee
 from node.commands.options import CommandParser, logged
 from node.control.client import ask
-from node.exits import DONE, NO
+from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms, stages_of
 from node.network_spec.stage_revisions import advise_on_nodes, describe_stages
 from node.payouts.stages import authoring
+from node.payouts.stages.income_example import PAYROLL_2_RELEASE
 from node.payouts.stages.stage_calls import GO_LIVE, MIGRATE, REVIEW_STAGE, UPGRADE, StageArguments, StageReview
 from node.text import value_parsers
 from node.text.amounts import format_amount
@@ -34,11 +36,15 @@ def add_stage(args: argparse.Namespace, home: Home, console: Console) -> int:
     given = {name: value for name, value in vars(args).items() if name in StageArguments.__annotations__}
     asked = cast(StageArguments, {name: value for name, value in given.items() if value is not None})
     review = ask(home.path, REVIEW_STAGE, asked)
+    understood = review["understood"]
+    if args.change == GO_LIVE and (
+        fee := choose_reference_fee(console, args.payroll, understood.get("reference_fee", 0), yes=args.yes)
+    ):
+        understood["reference_fee"] = fee
     for line in _describe(review):
         console.say(line)
     if not console.confirm("Sign this change?", "nothing was changed", yes=args.yes):
         return NO
-    understood = review["understood"]
     out = Path(args.out or f"{load(home.network)[1].genesis.name}-{understood['sequence'] + 1}.network")
     progress = console.progress("Changing the payouts")
     with explain_interruption("repeat the command with the same options to continue"):
@@ -87,7 +93,27 @@ def _describe(review: StageReview) -> Iterator[str]:
         yield from describe_cost(review["most"], review["sun"], review["author"])
     else:
         yield "It costs nothing."
-    yield "The change cannot be undone, and earlier releases of Lucid cannot read the new network file."
+    yield f"The change cannot be undone, and releases before {PAYROLL_2_RELEASE} cannot read the new network file."
+
+
+def suggest_nodes(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Sign a revision of the network file that suggests TRON nodes, or withdraws the suggestion."""
+    if bool(args.nodes) is args.withdraw:
+        raise UsageError("give either the URLs of TRON nodes, or `--withdraw`")
+    out, terms = authoring.suggest_nodes(home, args.nodes, args.out and Path(args.out), args.passphrase_file)
+    for line in describe_suggestion(args.nodes):
+        console.say(line)
+    follow_revision(home, console)
+    console.say(f"Wrote {out}. Every member installs it with `lucid-node network update {shell_word(out)}`.")
+    console.result({"out": str(out), "sequence": terms.sequence, "tron_nodes": args.nodes})
+    return DONE
+
+
+def describe_suggestion(tron_nodes: Sequence[str]) -> Iterator[str]:
+    """Yield what follows from suggesting these TRON nodes, if any."""
+    if tron_nodes:
+        yield f"Members that configure no TRON nodes will read their pay from {' and '.join(tron_nodes)}."
+        yield "Signers still need their own. Every member needs a release later than 0.6.0 to read this suggestion."
 
 
 def announce_stages(terms: NetworkTerms, known: int, console: Console) -> None:
@@ -104,13 +130,27 @@ def add_commands(parser: CommandParser) -> None:
     parser.add_command(GO_LIVE, "switch from test money to real USDT, from a future period", _define_go_live)
     parser.add_command(MIGRATE, "replace routers of version 1, also after a key was lost", _define_migrate)
     parser.add_command(UPGRADE, "adopt payroll version 2, which carries amounts over to save fees", _define_upgrade)
+    parser.add_command("suggest-nodes", "name TRON nodes with which members can see their pay", _define_suggest_nodes)
+
+
+def _define_suggest_nodes(parser: CommandParser) -> None:
+    parser.describe(
+        logged(suggest_nodes),
+        "Only the network's author can do this. A member without tron.nodes then asks these nodes, through Tor, for "
+        "`earnings`, `wallet` and `withdraw`, but never to prepare, attest or sign payments. The command writes a new "
+        "revision of the network file, which needs a release later than 0.6.0.",
+        examples=["lucid-node payout suggest-nodes https://tron.example.org https://tron.example.net"],
+    )
+    parser.add_argument("nodes", metavar="URL", nargs="*", help="up to four entries as in tron.nodes, without API keys")
+    parser.add_argument("--withdraw", action="store_true", help="suggest none any more")
+    _add_out(parser)
 
 
 def _define_go_live(parser: CommandParser) -> None:
     parser.describe(
         logged(add_stage),
         f"Creates a new treasury and routers on the TRON chain that tron.nodes names. {_WHO}",
-        examples=["lucid-node payout go-live", "lucid-node payout go-live --period 12"],
+        examples=["lucid-node payout go-live --payroll 2", "lucid-node payout go-live --period 12"],
     )
     _add_period(parser)
     parser.add_argument("--usdt", metavar="TRON-ACCOUNT", help="the token contract (default: Tether's on mainnet)")
@@ -122,6 +162,7 @@ def _define_go_live(parser: CommandParser) -> None:
         help="the three signers (default: the current ones)",
     )
     _add_router_options(parser, "100000", "1000000")
+    add_payroll_option(parser, "the current one")
     _add_common(parser, GO_LIVE)
 
 
@@ -172,7 +213,11 @@ def _add_router_options(parser: CommandParser, payment: str, day: str) -> None:
         )
 
 
-def _add_common(parser: CommandParser, change: str) -> None:
+def _add_out(parser: CommandParser) -> None:
     parser.add_argument("--out", metavar="FILE", help="the network file to write (default: NAME-SEQUENCE.network)")
+
+
+def _add_common(parser: CommandParser, change: str) -> None:
+    _add_out(parser)
     add_yes(parser)
     parser.set_defaults(change=change)

@@ -1,7 +1,7 @@
-"""The actions of a network's author: setting up payouts, and adding a stage to them."""
+"""The actions of a network's author: setting up payouts, adding a stage to them, and suggesting TRON nodes."""
 
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from consensus.records import unpack
@@ -9,10 +9,11 @@ from node.control.client import ask
 from node.exits import CheckFailedError
 from node.files.output_files import output
 from node.home.data_directory import Home
+from node.joining.revisions import install_revision, write_revision
 from node.network_spec.membership import joined_network, load
 from node.network_spec.network_file import NetworkTerms, PayingTerms, payouts_of
 from node.network_spec.payout_config import Payouts
-from node.network_spec.stage_revisions import with_payouts
+from node.network_spec.stage_revisions import check_suggestion, with_payouts, with_suggested_nodes
 from node.payouts.calls import FOUND_PAYOUTS, FoundPayoutsArguments
 from node.payouts.stages.stage_calls import ADD_STAGE, StageArguments
 from node.wallet.passphrases import unlock
@@ -33,12 +34,38 @@ def terms_to_set_up(home: Home, passphrase_file: str | None) -> NetworkTerms:
 
 
 def set_up_payouts(
-    home: Home, terms: NetworkTerms, request: FoundPayoutsArguments, progress: Callable[[str], None]
+    home: Home,
+    terms: NetworkTerms,
+    request: FoundPayoutsArguments,
+    progress: Callable[[str], None],
+    reference_fee: int = 0,
+    tron_nodes: Sequence[str] = (),
 ) -> PayingTerms:
     """Create the treasury and the routers on TRON, and return the unsigned revision that names them."""
     created = ask(home.path, FOUND_PAYOUTS, request, progress=lambda update: progress(update["doing"]))
     payouts = unpack(Payouts, bytes.fromhex(created["payouts"]))
-    return with_payouts(terms, payouts, wall_ms())
+    return with_payouts(terms, payouts, wall_ms(), reference_fee, tron_nodes)
+
+
+def suggest_nodes(
+    home: Home, tron_nodes: Sequence[str], out: Path | None, passphrase_file: str | None
+) -> tuple[Path, NetworkTerms]:
+    """Sign and install a revision that suggests these TRON nodes, or none. Return the members' copy and its terms.
+
+    Raises CommandError.
+    """
+    home.check()
+    terms = joined_network(home)
+    identity = unlock(home, passphrase_file).identity
+    if terms is None or terms.genesis.author != identity.public:
+        raise CheckFailedError("only the network's author can suggest TRON nodes, and this node is not the author")
+    if not isinstance(terms, PayingTerms):
+        raise CheckFailedError("this network has no payouts yet: see `lucid-node payout setup --help`")
+    check_suggestion(terms, tron_nodes)
+    later = with_suggested_nodes(terms, tron_nodes, wall_ms())
+    out = out or Path(f"{terms.genesis.name}-{later.sequence}.network")
+    install_revision(home, write_revision(later, out, lambda: identity), str(out))
+    return out, later
 
 
 def add_stage(home: Home, change: StageArguments, out: Path, progress: Callable[[str], None]) -> NetworkTerms:

@@ -21,7 +21,7 @@ class StageArguments(TypedDict):
     pauser: NotRequired[Annotated[str, "For `migrate`: the pause key (default: this node's account)."]]
     payment_cap: NotRequired[Annotated[int, "The routers' limit per payment."]]
     daily_cap: NotRequired[Annotated[int, "The routers' limit per day."]]
-    reference_fee: NotRequired[Annotated[int, "For `upgrade`: the fee per payment that the payroll assumes."]]
+    reference_fee: NotRequired[Annotated[int, "For `upgrade` and `go-live`: the fee that payroll version 2 assumes."]]
     sequence: NotRequired[Annotated[int, "The sequence number that this node's network file must have."]]
     wait: NotRequired[Annotated[bool, "False to return at once; `stage_progress` then tells the state."]]
 

@@ -19,6 +19,7 @@ from node.payouts.calls import FoundPayoutsArguments
 from node.payouts.multisig.setup import PayoutSetup, PayoutsWanted, check_key, check_wanted, read_wanted
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.stages.double_payment import first_paid_otherwise
+from node.payouts.stages.income_example import REFERENCE_FEE
 from node.payouts.stages.stage_calls import GO_LIVE, MIGRATE, UPGRADE, StageArguments, StageReview
 from node.runtime.nursery import bare_nursery
 from node.tron import routers
@@ -29,8 +30,6 @@ from node.tron.worker_client import Tron
 
 REAL_CAPS: Final = routers.Caps(100_000 * USDT, 1_000_000 * USDT)
 """The default limits of a new treasury. Those of a rehearsal are unlikely to suit real income."""
-REFERENCE_FEE: Final = 6 * USDT
-"""The default reference fee."""
 
 StageSteps = Callable[[str], Awaitable[None]]
 """A callback for progress messages."""
@@ -121,6 +120,7 @@ class StagePlanner:
 
     async def _new_books(self, asked: StageArguments, tron: Tron, nursery: trio.Nursery) -> StagePlan:
         old = self._stage.payouts
+        fee = _chosen_fee(asked, self._stage.reference_fee)
         genesis = await tron.genesis()
         wanted = await self._wanted(asked, genesis)
         # Each chain and token gets its own treasury and transactions, so an abandoned attempt is not in the way.
@@ -132,12 +132,15 @@ class StagePlanner:
         async def make() -> PayoutStage:
             await outbox.load()
             nursery.start_soon(outbox.run)
-            return replace(self._stage, payouts=replace(await setup.run(genesis, wanted), books=old.books + 1))
+            payouts = replace(await setup.run(genesis, wanted), books=old.books + 1)
+            return replace(self._stage, payouts=payouts, reference_fee=fee)
 
         understood = self._understood(asked, routers.RouterSettings(wanted.compliance, setup.author, wanted.caps))
         understood["usdt"] = format_address(wanted.usdt)
         understood["tron"] = genesis.hex()
         understood["signers"] = [*map(format_address, wanted.signers)]
+        if fee:
+            understood["reference_fee"] = fee
         cost = _Cost(await setup.costs(), (await tron.account(setup.author)).sun, setup.author)
         review = self._review(understood, cost)
         review["real"] = is_real_usdt(genesis, wanted.usdt)
@@ -209,12 +212,7 @@ class StagePlanner:
     # ------------------------------------------------------------------ payroll version 2
 
     async def _new_fee(self, asked: StageArguments) -> StagePlan:
-        fee = asked.get("reference_fee", self._stage.reference_fee or REFERENCE_FEE)
-        if not REFERENCE_FEE_MIN <= fee <= REFERENCE_FEE_MAX:
-            raise UsageError(
-                f"the reference fee is out of range: give one from {REFERENCE_FEE_MIN // USDT} to "
-                f"{REFERENCE_FEE_MAX // USDT} USDT"
-            )
+        fee = _chosen_fee(asked, self._stage.reference_fee or REFERENCE_FEE)
         stage = replace(self._stage, reference_fee=fee, postpones=await self._was_missed(self._stage.payouts))
         try:
             check_successor(stages_of(self._terms), stage)
@@ -265,6 +263,15 @@ class StagePlanner:
             "pauses": False,
             "postpones": False,
         }
+
+
+def _chosen_fee(asked: StageArguments, default: int) -> int:
+    if "reference_fee" in asked and not REFERENCE_FEE_MIN <= asked["reference_fee"] <= REFERENCE_FEE_MAX:
+        raise UsageError(
+            f"the reference fee is out of range: give one from {REFERENCE_FEE_MIN // USDT} to "
+            f"{REFERENCE_FEE_MAX // USDT} USDT"
+        )
+    return asked.get("reference_fee", default)
 
 
 def _chosen_settings(asked: StageArguments, current: routers.RouterSettings, own: Address) -> routers.RouterSettings:

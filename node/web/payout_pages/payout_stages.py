@@ -24,6 +24,7 @@ from node.network_spec.membership import (
 from node.network_spec.network_file import NetworkTerms, combine, newer, qr_text, stages_of
 from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import advise_on_nodes, check_keeps_stages, describe_stages, ledger_spans
+from node.payouts.stages.income_example import PAYROLL_2_RELEASE, REFERENCE_FEE, income_example
 from node.payouts.stages.stage_calls import ADD_STAGE, REVIEW_STAGE, STAGE_PROGRESS, UPGRADE, StageArguments
 from node.text.amounts import format_amount
 from node.text.value_parsers import dollars, payout_period
@@ -57,6 +58,8 @@ def _page_values(home: Home) -> dict[str, Any]:
         "ledgers": ledger_spans(terms),
         "stages": list(describe_stages(terms)),
         "advice": list(advise_on_nodes(terms, 1)),
+        "has_payroll_2": any(stage.reference_fee for stage in stages_of(terms)),
+        "release": PAYROLL_2_RELEASE,
         "is_author": False,
         "progress": None,
         "unknown": "",
@@ -73,6 +76,8 @@ def _page_values(home: Home) -> dict[str, Any]:
 def _read_change(sent: Form) -> StageArguments:
     """Return the change that a form describes, without its empty fields. Raises UsageError."""
     asked: dict[str, object] = {name: sent[name].strip() for name in _TEXTS if sent[name].strip()}
+    if sent["payroll_2"]:
+        asked["reference_fee"] = REFERENCE_FEE
     for name, parse in {**dict.fromkeys(_AMOUNTS, dollars), "period": payout_period, "sequence": payout_period}.items():
         try:
             asked |= {name: parse(sent[name])} if sent[name].strip() else {}
@@ -129,7 +134,10 @@ async def download_network_file(ask: DaemonClientDep) -> Response:
 async def review_payout_stage(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Show how a change is understood and what it costs, and ask for confirmation."""
     review = await ask(REVIEW_STAGE, _read_change(sent))
-    return page(request, "payout_stage_review.html", review=review, fields=_write_change(review["understood"]))
+    understood = review["understood"]
+    example = income_example(understood.get("reference_fee", 0))
+    values = {"review": review, "fields": _write_change(understood), "example": example, "release": PAYROLL_2_RELEASE}
+    return page(request, "payout_stage_review.html", **values)
 
 
 @router.post("/add", dependencies=[*PAYS, logs("add payout stage")])

@@ -78,6 +78,16 @@ async def test_review_names_the_account_that_must_be_funded(author: Author) -> N
     assert "TAuthor" not in (await author.review(change="upgrade")).text
 
 
+async def test_going_live_shows_the_split_and_offers_payroll_version_2(author: Author, tmp_path: Path) -> None:
+    assert 'name="payroll_2"' not in (await author.client.get("/payouts/stages")).text
+    Home(tmp_path).network.write_text(write_file(seal_terms(staged(), AUTHOR), []))
+    assert 'name="payroll_2" value="1" checked' in (await author.client.get("/payouts/stages")).text
+    first, second = [(await author.review(change="go-live", **ticked)).text for ticked in ({}, {"payroll_2": "1"})]
+    assert "LUCID holders</dt><dd>40.00 USDT" in first
+    assert ("takes 60 %" in first, 'name="reference_fee"' in first) == (True, False)
+    assert ("takes 5 %" in second, 'name="reference_fee" value="6"' in second) == (True, True)
+
+
 async def test_incomplete_list_of_signers_is_refused(author: Author) -> None:
     refused = await author.review(change="go-live", signer_2=format_address(PAYOUTS.signers[0]))
     assert (refused.status_code, "Name all three signers" in refused.text) == (400, True)
