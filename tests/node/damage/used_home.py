@@ -21,6 +21,7 @@ from consensus.records import pack
 from consensus.signing import KeyPair
 from node.access.devices import set_mark
 from node.access.managing.actions import DeviceRequest, add_device, turn_on
+from node.accounts.account_names import store_owners
 from node.alerts import Alert, queue_alert
 from node.backup_destinations.outcomes import save_check
 from node.files.failures import report_failure
@@ -265,6 +266,7 @@ def _use_payouts(home):
     store_request(home.payout_requests, sign_address(b"k" * 32, vectors.NETWORK, 0, vectors.RICH, 1))
     note_problem(home.payrolls, 0, "the treasury has no energy")
     store_due(home.payrolls, [DuePeriod(period=0, payments=1, usdt=5, on_hold=False, checked=wall_ms())])
+    store_owners(home.payrolls, {"own": ["11" * 20], "nodes": {"22" * 20: ["33" * 32]}, "pools": {}})
 
 
 def _create_network(used, name, *options):
