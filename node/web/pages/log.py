@@ -15,6 +15,7 @@ from node.admin_log.search import LogQuery, search_log
 from node.admin_log.verification import verify_folder
 from node.exits import UsageError
 from node.home.data_directory import Home
+from node.text.csv_files import keep_as_text
 from node.text.spreadsheets import defuse_formulas
 from node.web.accounts import Scope
 from node.web.auth import needs
@@ -91,7 +92,7 @@ def _table(request: Request, home: Home, query: LogQuery) -> Iterator[bytes]:
         yield _rows(
             (
                 iso(line.entry["at"]),
-                line.who,
+                keep_as_text(line.who),
                 line.text(localizer),
                 _(OUTCOMES.get(line.entry["outcome"], line.entry["outcome"])),
                 " ".join(line.remarks),
