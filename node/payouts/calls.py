@@ -364,7 +364,7 @@ class ReviewBatchResult(TypedDict):
     month: Annotated[int, "The payout period."]
     orders: Annotated[int, "The number of transactions."]
     waiting: Annotated[list[Hex], "Accounts that are waiting for attestation."]
-    signers: list[Hex]
+    signers: Annotated[list[Hex], "The accounts whose signatures count."]
     sent: Annotated[dict[str, int], "The number of transactions that this node has sent, by state."]
 
 
@@ -508,10 +508,34 @@ TREASURY_SIGNERS: Final = DaemonCall(
 )
 
 
-class SendSignedArguments(TypedDict):
-    """The arguments of `send_signed`."""
+class SigningArguments(TypedDict):
+    """The arguments of `review_signing`."""
 
     raw: Annotated[Hex, "The transaction's raw data."]
+    emergency: NotRequired[Annotated[bool, "True to set the members' vote on the treasury's signers aside."]]
+
+
+class SigningTerms(TypedDict):
+    """The result of `review_signing`."""
+
+    keys: Annotated[dict[str, int] | None, "The weight of each account that TRON accepts, by its hex; null if unknown."]
+    threshold: Annotated[int, "The weight that the signatures must reach."]
+    elected: Annotated[list[Hex] | None, "Only these accounts may sign; null if no vote applies."]
+    problem: Annotated[str | None, "Why it must not be signed."]
+    unchecked: Annotated[str | None, "What it could not be compared with, and why."]
+
+
+REVIEW_SIGNING: Final = DaemonCall(
+    "review_signing",
+    SigningArguments,
+    SigningTerms,
+    "Compare a transaction with the vote and with the signers on TRON.",
+)
+
+
+class SendSignedArguments(SigningArguments):
+    """The arguments of `send_signed`."""
+
     signatures: NotRequired[list[Hex] | None]
 
 

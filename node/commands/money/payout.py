@@ -7,25 +7,26 @@ from typing import Any
 
 from consensus.ids import Address
 from consensus.records import pack
+from node.accounts.account_names import format_account, member_names
 from node.commands.confirming import add_yes, confirm_irreversible, explain_interruption
 from node.commands.money import payout_stages
 from node.commands.money.payout_batches import BATCH_HELP, SHOWN, distribute_batch, store_batch
 from node.commands.money.payout_kyc import define_attest, define_check
 from node.commands.money.payout_requests import define_requests, define_set_address, define_set_fee_share
 from node.commands.money.payout_setup import define_setup
+from node.commands.money.signing import add_signing_options, ask_and_sign, print_signatures
 from node.commands.options import CommandParser, logged
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
-from node.network_spec.payout_config import Payouts
-from node.payouts.batches.batch import NEEDED, BatchFile, PayrollBatch, PayrollOrder, is_ready, net
+from node.payouts.batches.batch import BatchFile, PayrollBatch, PayrollOrder, is_ready, net
 from node.payouts.batches.batch_files import (
+    add_approval,
     join_batches,
     load_batch,
     prepare_batch,
     review_batch,
-    sign_batch,
 )
 from node.payouts.batches.inbox import BatchStep
 from node.payouts.batches.paid_elsewhere import PaidBy
@@ -39,12 +40,13 @@ from node.payouts.calls import (
     SendBatchArguments,
     SendBatchResult,
 )
+from node.payouts.multisig.signing import next_step
 from node.text import value_parsers
 from node.text.amounts import format_amount
 from node.text.console import Console, Progress, format_count, format_time, shell_word
 from node.tron.addresses import format_address
 from node.tron.transactions import txid
-from node.wallet.signers import SignerChoice, device_notice, parse_signer
+from node.wallet.signers import parse_signer
 
 
 class SendingDisplay:
@@ -129,46 +131,42 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Recalculate a payment batch on this node, show its payments, and sign it after confirmation."""
     loaded = load_batch(home, args.file, BatchStep.SIGN)
     reviewed = review_batch(home, loaded)
-    file, orders = reviewed.file, reviewed.orders
+    file, orders, signing = reviewed.file, reviewed.orders, reviewed.signing
     console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
-    for line in _format_orders(loaded.payouts, file, orders):
+    for line in _format_orders(file, orders, signing.names):
         console.say(f"  {line}")
     if reviewed.waiting:
         console.say(f"  Not in this batch: {format_count(reviewed.waiting, 'payment')} waiting for KYC attestation.")
+    print_signatures(signing, console)
     if reviewed.is_replaced:
         console.warn(
             "Warning: this period was prepared again later, perhaps to leave someone out. Ask before you sign."
         )
     for rival in reviewed.rivals:
-        signers = " and ".join(format_address(approval.signer) for approval in rival.approvals)
+        signers = " and ".join(format_account(approval.signer, signing.names) for approval in rival.approvals)
         console.warn(
             f"Warning: {signers} signed another batch with some of these payments, which can be sent until "
             f"{format_time(rival.batch.expires)}. Nobody is paid twice, but sending both can fund a router twice."
         )
-    if (notice := device_notice(args.by, [order.raw for order in orders])) is not None:
-        console.say(notice)
     if parse_signer(args.by)[0] == "ledger-blind":
         for order in orders:
             console.say(f"  {txid(order.raw).hex().upper()}  {_format_payment(order.to, order.amount)}")
-    if not console.confirm("Sign this?", "nothing was signed", yes=args.yes):
+    if (approval := ask_and_sign(signing, args, home, console, may_repeat=True)) is None:
         return NO
-    progress = console.progress("Signing", "", len(orders))
-    whole, signer = sign_batch(home, reviewed, SignerChoice(args.by, args.passphrase_file), progress.update)
-    progress.end()
-    name = store_batch(args.file, whole, home, console)
-    signed = len(whole.approvals)
-    console.say(f"Signed {len(orders)} transactions with {format_address(signer)}.")
-    result = {"file": name, "signer": signer, "signatures": signed, "transactions": len(orders)}
-    if signed < NEEDED:
-        console.say("One more signer is needed.")
-    elif args.send or (
-        not args.yes and _offer(console, "Send the payments now? They cannot be undone.", "nothing was sent")
+    whole = add_approval(home, reviewed, approval)
+    name = store_batch(args.file, whole, home, console, signing.rule)
+    signer = format_account(approval.signer, signing.names)
+    console.say(f"Signed {format_count(len(orders), 'transaction')} with {signer}.")
+    result = {"file": name, "signer": approval.signer, "signatures": len(whole.approvals), "transactions": len(orders)}
+    if signing.rule.is_met(whole.approvals) and (
+        args.send
+        or (not args.yes and _offer(console, "Send the payments now? They cannot be undone.", "nothing was sent"))
     ):
         sent = _send_batch(whole, home, console)
         console.result({**result, "sent": sent})
         return _exit_code(sent)
-    else:
-        console.say(f"To pay, run `lucid-node payout send {shell_word(name)}`.")
+    named = "" if args.file is None else f" {shell_word(name)}"
+    console.say(next_step(signing, whole.approvals, f"lucid-node payout sign{named}", f"lucid-node payout send{named}"))
     console.result(result)
     return DONE
 
@@ -206,13 +204,15 @@ def _send_batch(whole: BatchFile, home: Home, console: Console) -> SendBatchResu
         result = ask(home.path, SEND_BATCH, fd=fd, progress=SendingDisplay(console, progress).update)
     progress.end()
     payments = [transaction for transaction in result["transactions"] if transaction["account"] is not None]
+    names = {account.hex(): f"  {name}" for account, name in member_names(home).items()}
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
-        console.say(f"  {_tron(one['to'])}{format_amount(one['amount'], fixed=True):>16} USDT  {_outcome(one)}")
+        amount, member = format_amount(one["amount"], fixed=True), names.get(one["account"] or "", "")
+        console.say(f"  {_tron(one['to'])}{amount:>16} USDT  {_outcome(one)}{member}")
     if len(payments) > SHOWN:
         console.say(f"  and {len(payments) - SHOWN} more: --json lists all")
     paid = sum(payment["done"] for payment in payments)
-    next_step = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
-    console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
+    rest = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
+    console.say(f"{paid} of {len(payments)} payments are final.{rest}")
     if waiting := sum(not is_ready(payment) for payment in whole.batch.payments):
         console.say(f"Still due: {format_count(waiting, 'payment')} without a KYC attestation.")
     for left in result.get("left", ()):
@@ -241,26 +241,21 @@ def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:
+def _format_orders(file: BatchFile, orders: Sequence[PayrollOrder], names: Mapping[Address, str]) -> Iterator[str]:
     """Describe the transactions that are about to be signed."""
     batch = file.batch
-    payments = [order for order in orders if order.payment is not None]
+    payments = [order.payment for order in orders if order.payment is not None]
     for order in orders:
         if order.payment is None:
-            yield (
-                f"{_format_payment(order.to, order.amount)}  from the treasury to "
-                f"{'the KYC ' if order.to == payouts.kyc_router else 'the '}router"
-            )
+            yield f"{_format_payment(order.to, order.amount)}  from the treasury to {names[order.to]}"
     for payment in payments[:SHOWN]:
-        elsewhere = (
-            ""
-            if payment.payment is None or payment.payment.elsewhere is None
-            else f", as requested by 0x{payment.payment.account.hex()}"
-        )
-        yield f"{_format_payment(payment.to, payment.amount)}{elsewhere}"
+        member = names.get(payment.account, "")
+        if payment.elsewhere is not None:
+            member = f"as requested by {format_account(payment.account, names)}"
+        yield f"{_format_payment(payment.to, net(batch, payment))}  {member}".rstrip()
     if len(payments) > SHOWN:
         yield f"and {len(payments) - SHOWN} more"
-    total = sum(net(batch, payment.payment) for payment in payments if payment.payment is not None)
+    total = sum(net(batch, payment) for payment in payments)
     yield (
         f"{format_count(len(payments), 'payment')} totalling {format_amount(total)} USDT; "
         f"{format_amount(batch.fee)} USDT was deducted from each for the TRON fee"
@@ -369,14 +364,8 @@ def _define_sign(parser: CommandParser) -> None:
         logged(sign), examples=["lucid-node payout sign", "lucid-node payout sign payouts-3.batch --by ledger"]
     )
     parser.add_argument("file", metavar="FILE", nargs="?", help=BATCH_HELP)
-    parser.add_argument(
-        "--by",
-        metavar="SIGNER",
-        default="vault",
-        help="the key to sign with: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
-    )
     parser.add_argument("--send", action="store_true", help="if yours is the second signature, also make the payments")
-    add_yes(parser)
+    add_signing_options(parser)
 
 
 def _define_send(parser: CommandParser) -> None:

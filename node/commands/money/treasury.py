@@ -4,19 +4,21 @@ An order is a JSON file that the signers pass around.
 """
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
-from node.commands.confirming import add_yes, explain_interruption
+from consensus.ids import Address
+from node.accounts.account_names import format_account, member_names
+from node.commands.confirming import explain_interruption
+from node.commands.money.signing import add_signing_options, ask_and_sign, print_signatures
 from node.commands.money.statement import define_statement
 from node.commands.money.wallet_multisig import print_transaction
 from node.commands.options import CommandParser, logged, not_logged
 from node.control.client import ask
 from node.exits import DONE, NO
 from node.home.data_directory import Home
-from node.payouts.batches.batch import NEEDED
 from node.payouts.multisig.order_calls import (
     PREPARE_TRX_MOVE,
     SEND_TREASURY_ORDER,
@@ -33,16 +35,15 @@ from node.payouts.multisig.order_files import (
     join_orders,
     manual_payment,
     review_order,
-    sign_order,
+    save_order,
 )
 from node.payouts.multisig.purposes import Purpose
+from node.payouts.multisig.signing import note_file
 from node.payouts.multisig.transaction_files import write_unsigned
 from node.text import value_parsers
 from node.text.amounts import format_amount
-from node.text.console import Console, format_count, format_time, shell_word
-from node.tron.addresses import format_address
-from node.tron.transactions import SignedTransaction
-from node.wallet.signers import SignerChoice, device_notice
+from node.text.console import Console, format_count, format_time
+from node.tron.addresses import parse
 
 _NEXT: Final = "This writes an order to a file. Nothing happens until two signers have signed it and someone sends it."
 
@@ -88,10 +89,10 @@ def cancel(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _create(request: TreasuryRequest, args: argparse.Namespace, home: Home, console: Console) -> int:
     out = args.out or f"{request['action']}.order"
     with _reading_books(console):
-        review = create_order(home, request, out)
-    _print_review(review, console)
-    console.say(f"Wrote {out}. Two of the three signers must run `lucid-node treasury sign {shell_word(out)}`")
-    console.result({**review, "file": out})
+        order = create_order(home, request, out)
+    _print_review(order.review, console)
+    console.say(f"Wrote {out}. {note_file(home, out, 'treasury', order.signing, ())}")
+    console.result({**order.review, "file": out})
     return DONE
 
 
@@ -110,11 +111,10 @@ def move_trx(args: argparse.Namespace, home: Home, console: Console) -> int:
     check_treasury(home)
     move = ask(home.path, PREPARE_TRX_MOVE, TrxMoveArguments(to=args.to, amount=args.amount))
     raw = bytes.fromhex(move["raw"])
-    name = shell_word(args.out)
-    write_unsigned(args.out, raw)
-    print_transaction(home, SignedTransaction(raw, ()), console)
+    signing = write_unsigned(home, args.out, raw)
+    print_transaction(raw, signing.names, console)
     console.say(f"The treasury keeps {format_amount(move['remains'])} TRX for the fees of payouts and orders.")
-    console.say(f"Wrote {args.out}. Two of the three signers must run `lucid-node wallet sign {name}`")
+    console.say(f"Wrote {args.out}. {note_file(home, args.out, 'wallet', signing, ())}")
     console.result({**move, "file": args.out})
     return DONE
 
@@ -132,16 +132,12 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("It needs no signature.")
         console.result({"file": args.file, "signer": None, "done": True})
         return DONE
-    if (notice := device_notice(args.by, [signed.raw for signed in order.transactions])) is not None:
-        console.say(notice)
-    if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
+    if (approval := ask_and_sign(order.signing, args, home, console)) is None:
         return NO
-    progress = console.progress("Signing", "", len(order.transactions))
-    account, signed = sign_order(home, order, SignerChoice(args.by, args.passphrase_file), progress.update)
-    progress.end()
-    ready = f"To carry it out, run `lucid-node treasury send {shell_word(args.file)}`"
-    console.say(f"Signed by {format_address(account)}. {ready if signed >= NEEDED else 'One more signer is needed.'}")
-    console.result({"file": args.file, "signer": account, "signatures": signed, "done": False})
+    approvals = save_order(order, approval)
+    step = note_file(home, args.file, "treasury", order.signing, approvals)
+    console.say(f"Signed by {format_account(approval.signer, order.signing.names)}. {step}")
+    console.result({"file": args.file, "signer": approval.signer, "signatures": len(approvals), "done": False})
     return DONE
 
 
@@ -172,7 +168,8 @@ def routers(_args: argparse.Namespace, home: Home, console: Console) -> int:
         states = ["KYC" if router["kyc"] else "plain", f"version {router['version']}"]
         states += ["paused"] * router["paused"] + ["replaced"] * (not router["current"])
         console.say(f"{router['address']}{format_amount(router['usdt']):>16} USDT  {', '.join(states)}")
-    settings = _format_settings(routers["settings"])
+    names = member_names(home)
+    settings = _format_settings(routers["settings"], names)
     for label, value in settings.items():
         console.say(f"{label:<17}{value}")
     if (pending := routers["pending"]) is None:
@@ -180,17 +177,17 @@ def routers(_args: argparse.Namespace, home: Home, console: Console) -> int:
     else:
         when = "now" if pending["is_due"] else f"from {format_time(pending['due'])}"
         console.say(f"A change is pending, which `lucid-node treasury apply` can apply {when}:")
-        for label, value in _format_settings(pending).items():
+        for label, value in _format_settings(pending, names).items():
             if value != settings[label]:
                 console.say(f"  {label:<17}{value}")
     console.result(routers)
     return DONE
 
 
-def _format_settings(settings: RouterKeysAndCaps) -> dict[str, str]:
+def _format_settings(settings: RouterKeysAndCaps, names: Mapping[Address, str]) -> dict[str, str]:
     return {
-        "compliance key": settings["compliance"],
-        "pauser": settings["pauser"],
+        "compliance key": format_account(parse(settings["compliance"]), names),
+        "pauser": format_account(parse(settings["pauser"]), names),
         "cap per payment": f"{format_amount(settings['payment_cap'])} USDT",
         "daily cap": f"{format_amount(settings['daily_cap'])} USDT",
     }
@@ -201,9 +198,10 @@ def _review(name: str, home: Home, console: Console) -> ReviewedOrder:
     with _reading_books(console):
         order = review_order(home, name)
     if not order.review["done"]:
-        console.say(f"This node builds the same {format_count(len(order.transactions), 'transaction')}:")
-        for signed in order.transactions:
-            print_transaction(home, signed, console)
+        console.say(f"This node builds the same {format_count(len(order.signing.raws), 'transaction')}:")
+        for raw in order.signing.raws:
+            print_transaction(raw, order.signing.names, console)
+        print_signatures(order.signing, console)
         console.say("")
     _print_review(order.review, console)
     return order
@@ -325,13 +323,7 @@ def _define_read(parser: CommandParser) -> None:
 def _define_sign(parser: CommandParser) -> None:
     parser.describe(logged(sign), examples=["lucid-node treasury sign move.order --by ledger"])
     parser.add_argument("file", metavar="FILE", help="the order")
-    parser.add_argument(
-        "--by",
-        metavar="SIGNER",
-        default="vault",
-        help="the key to sign with, as `wallet keys` lists it (default: vault)",
-    )
-    add_yes(parser)
+    add_signing_options(parser)
 
 
 def _define_send(parser: CommandParser) -> None:
@@ -339,6 +331,7 @@ def _define_send(parser: CommandParser) -> None:
         logged(send), "Repeat it to continue an interrupted order.", examples=["lucid-node treasury send move.order"]
     )
     parser.add_argument("file", metavar="FILE", nargs="+", help="the order; copies with one signature each are merged")
+    parser.add_argument("--yes", action="store_true", help="has no effect, because this command asks no question")
 
 
 def define_treasury(parser: CommandParser) -> None:

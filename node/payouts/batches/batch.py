@@ -9,7 +9,7 @@ Nobody is therefore paid twice, even if a batch is prepared, signed or sent twic
 Source: docs/internals/protocol.md §8; contracts/tron/src.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, ClassVar, Final, NamedTuple
 
@@ -23,7 +23,8 @@ from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
 from node.payouts.payrolls.payroll import payment_id
 from node.tron import routers
-from node.tron.transactions import BlockRef, ContractCall, SignedTransaction, draft, signer_of
+from node.tron.addresses import format_address
+from node.tron.transactions import BlockRef, ContractCall, draft, signer_of
 
 PAYMENTS_MAX: Final = 10_000
 BATCH_BYTES_MAX: Final = 16 << 20
@@ -50,7 +51,7 @@ class PayoutAddress:
         """Raise MalformedError unless the account itself signed the request."""
         signed = payout_address_digest(network, self.account, self.to, self.since, self.books)
         if signer_of_digest(signed, self.signature) != self.account:
-            raise MalformedError(f"the payout address of 0x{self.account.hex()} is not signed by that account")
+            raise MalformedError(f"the payout address of {format_address(self.account)} is not signed by that account")
 
 
 def payout_address_digest(network: Network, account: Address, to: Address, since: Millis, books: int = 0) -> Digest:
@@ -235,22 +236,16 @@ def check_approval(orders: Sequence[PayrollOrder], approval: Approval) -> None:
         )
     for order, signature in zip(orders, approval.signatures, strict=True):
         if signer_of(order.raw, signature) != approval.signer:
-            raise MalformedError(f"the signatures of 0x{approval.signer.hex()} do not match this batch")
+            raise MalformedError(f"the signatures of {format_address(approval.signer)} do not match this batch")
 
 
-def merge_batches(files: Sequence[BatchFile]) -> BatchFile:
-    """Merge the approvals of several files of one batch. Raises MalformedError for files of different batches."""
+def merge_batches(files: Sequence[BatchFile], counts: Callable[[Address], bool] = lambda _signer: True) -> BatchFile:
+    """Merge the approvals that count of several files of one batch. Raises MalformedError for different batches."""
     first = files[0]
     if any((file.network, file.batch) != (first.network, first.batch) for file in files):
         raise MalformedError("these files belong to different batches")
-    approvals = {approval.signer: approval for file in files for approval in file.approvals}
+    approvals = {approval.signer: approval for file in files for approval in file.approvals if counts(approval.signer)}
     return replace(first, approvals=tuple(approvals[signer] for signer in sorted(approvals))[:SIGNERS])
-
-
-def attach_signatures(orders: Sequence[PayrollOrder], approvals: Sequence[Approval]) -> Iterator[SignedTransaction]:
-    """Yield the transactions for broadcast, with no more signatures than needed, because each one costs bandwidth."""
-    for at, order in enumerate(orders):
-        yield SignedTransaction(order.raw, tuple(approval.signatures[at] for approval in approvals[:NEEDED]))
 
 
 def read_batch(data: bytes) -> BatchFile:

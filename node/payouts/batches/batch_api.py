@@ -127,7 +127,7 @@ class PayoutPauseApi:
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class BatchApi:
-    """The daemon calls that prepare, review and send batches. `signers` returns the treasury's current signers."""
+    """The daemon calls that prepare, review and send batches. `signers` returns those whose signatures count."""
 
     _network: Network
     _preparing: BatchBuilder

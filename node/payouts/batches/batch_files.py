@@ -1,16 +1,15 @@
-"""Prepares and signs payment batches outside the daemon, which has no token or Ledger."""
+"""Payment batches as the files that commands prepare, review and store."""
 
 from base64 import b64decode
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address
 from consensus.records import pack
 from node.control.client import ask, memory_file
-from node.exits import CommandError, UsageError, explain_os_errors
+from node.exits import CheckFailedError, CommandError, UsageError, explain_os_errors
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
@@ -18,9 +17,11 @@ from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import (
     BATCH_BYTES_MAX,
+    SIGNERS,
     Approval,
     BatchFile,
     PayrollOrder,
+    check_approval,
     check_payable,
     is_ready,
     merge_batches,
@@ -28,9 +29,9 @@ from node.payouts.batches.batch import (
     transactions,
 )
 from node.payouts.batches.inbox import RECEIVED_BATCH, SIGNED_BATCH, BatchStep, batch_id, list_batches, next_batch
-from node.payouts.calls import PREPARE_BATCH, REVIEW_BATCH, PrepareBatchArguments, PrepareBatchResult
-from node.payouts.multisig.treasury import check_is_signer
-from node.wallet.signers import SignerChoice, sign_all, signer
+from node.payouts.calls import PAYOUT_DUTIES, PREPARE_BATCH, REVIEW_BATCH, PrepareBatchArguments, PrepareBatchResult
+from node.payouts.multisig.signing import SigningReview, parse_accounts, review_signing
+from node.payouts.multisig.signing_rule import SigningRule
 from pipeline import durable
 from pipeline.clock import wall_ms
 
@@ -49,7 +50,7 @@ class ReviewedBatch:
 
     file: BatchFile
     orders: Sequence[PayrollOrder]
-    signers: Sequence[Address]
+    signing: SigningReview
     waiting: int
     rivals: Sequence[BatchFile]
     """Other batches with some of the same payments that have a signature and can still be sent."""
@@ -100,8 +101,12 @@ def _next_batch(home: Home, step: BatchStep | None) -> str:
 
 def join_batches(home: Home, names: Sequence[str | None]) -> BatchFile:
     """Read copies of one batch, and merge their signatures. Raises UsageError."""
+    copies = [load_batch(home, name, BatchStep.SEND).file for name in names]
+    rule = SigningRule()
+    if len({approval.signer for copy in copies for approval in copy.approvals}) > SIGNERS:  # more than a file holds
+        rule = SigningRule(elected=parse_accounts(ask(home.path, PAYOUT_DUTIES)["signers"]))
     try:
-        return merge_batches([load_batch(home, name, BatchStep.SEND).file for name in names])
+        return merge_batches(copies, rule.accepts)
     except MalformedError as error:
         raise UsageError(str(error)) from error
 
@@ -112,11 +117,16 @@ def review_batch(home: Home, batch: LoadedBatch) -> ReviewedBatch:
     with memory_file(pack(file)) as fd:  # review the bytes that will be signed, because the file could change
         review = ask(home.path, REVIEW_BATCH, fd=fd)
     check_payable(file.batch)
-    signers = [Address(bytes.fromhex(account)) for account in review["signers"]]
     orders = transactions(file.network, batch.payouts, file.batch)
+    try:
+        for approval in file.approvals:
+            check_approval(orders, approval)
+    except MalformedError as error:
+        raise CheckFailedError(f"{error}: ask for the batch to be sent again unchanged") from error
+    signing = review_signing(home, [order.raw for order in orders], file.approvals, parse_accounts(review["signers"]))
     received = (waiting.file.batch for waiting in list_batches(home.inbox))
     is_replaced = any(other.month == file.batch.month and other.made > file.batch.made for other in received)
-    return ReviewedBatch(file, orders, signers, len(review["waiting"]), find_rivals(home, file), is_replaced)
+    return ReviewedBatch(file, orders, signing, len(review["waiting"]), find_rivals(home, file), is_replaced)
 
 
 def find_rivals(home: Home, file: BatchFile) -> list[BatchFile]:
@@ -133,16 +143,11 @@ def find_rivals(home: Home, file: BatchFile) -> list[BatchFile]:
     return [*rivals.values()]
 
 
-def sign_batch(
-    home: Home, batch: ReviewedBatch, choice: SignerChoice, progress: Callable[[int], None]
-) -> tuple[BatchFile, Address]:
-    """Return the batch with one more signer's approval, and that signer."""
-    with signer(home, choice.spec, choice.passphrase_file, batch.signers) as key:
-        check_is_signer(key.address, batch.signers)
-        approval = Approval(key.address, sign_all(key, [order.raw for order in batch.orders], progress))
-    whole = merge_batches([batch.file, BatchFile(batch.file.network, batch.file.batch, (approval,))])
+def add_approval(home: Home, batch: ReviewedBatch, approval: Approval) -> BatchFile:
+    """Return the batch with one more approval, and without those that do not count. This node remembers it."""
+    whole = merge_batches([batch.file, replace(batch.file, approvals=(approval,))], batch.signing.rule.accepts)
     _remember_signed(home.signed_batches, whole)
-    return whole, approval.signer
+    return whole
 
 
 def _remember_signed(folder: Path, file: BatchFile) -> None:
@@ -154,8 +159,8 @@ def _remember_signed(folder: Path, file: BatchFile) -> None:
         durable.replace(folder / f"{batch_id(file)[:16]}.batch", pack(file))
 
 
-def save_batch(name: str, file: BatchFile) -> None:
+def save_batch(name: str, file: BatchFile, rule: SigningRule) -> None:
     """Replace a batch file. Signatures that another signer has added to it in the meantime are kept."""
     with suppress(MalformedError, CommandError):
-        file = merge_batches([file, read_batch(read_input(name, BATCH_BYTES_MAX, "batch of payments"))])
+        file = merge_batches([file, read_batch(read_input(name, BATCH_BYTES_MAX, "batch of payments"))], rule.accepts)
     durable.replace(Path(name), pack(file), 0o600)

@@ -29,6 +29,7 @@ from node.payouts.batches.inbox import UNFINISHED_BATCH
 from node.payouts.batches.paid_elsewhere import PaidBy
 from node.payouts.batches.preflight import BatchChecker, BatchClearance
 from node.payouts.batches.send_problems import note_problem
+from node.payouts.multisig.signing_rule import SigningRule, attach
 from node.runtime.calendar_waits import wait_period
 from node.runtime.log import EventLog
 from node.store import Key
@@ -66,7 +67,7 @@ async def _ignore_progress(_done: int, _of: int, _problem: str) -> None:
 
 
 class PayoutSender:
-    """The service that sends signed payout batches to TRON. `signers` returns the treasury's current signers.
+    """The service that sends signed payout batches to TRON. `signers` returns the elected signers.
 
     Without a `checker`, a batch meets only the checks of TRON and of the routers, which charge for a failure.
     """
@@ -79,6 +80,7 @@ class PayoutSender:
         signers: Callable[[], Awaitable[Collection[Address]]],
         log: EventLog,
         checker: BatchChecker | None = None,
+        names: Callable[[], Mapping[Address, str]] = dict,
     ) -> None:
         self._payouts = payouts
         self._outbox = outbox
@@ -86,6 +88,7 @@ class PayoutSender:
         self._signers = signers
         self._log = log
         self._checker = checker
+        self._names = names
         self._stirred = trio.Event()
         self._attended = Counter[Path]()
         """The stored batches that a caller of `send` is waiting for."""
@@ -118,9 +121,11 @@ class PayoutSender:
 
     async def _clear(self, file: batch.BatchFile) -> tuple[_Postings, BatchClearance]:
         """Return a batch's signed transactions, after checking those that are not in the outbox yet."""
-        orders, approvals = await self._check_approvals(file)
-        signed = zip(orders, batch.attach_signatures(orders, approvals), strict=True)
-        posted = {self._key(file, order): (order, one) for order, one in signed}
+        orders = batch.transactions(file.network, self._payouts, file.batch)
+        rule = SigningRule(elected=await self._signers())
+        if (approvals := rule.select(_verified(orders, file.approvals, rule))) is None:
+            raise CheckFailedError(await self._shortfall(file, rule))
+        posted = self._postings(file, orders, approvals)
         unsent = [order for order, _ in self._unsent(posted).values()]
         if self._checker is None or not unsent:
             return posted, BatchClearance(0, {}, {})
@@ -129,8 +134,23 @@ class PayoutSender:
             for key, (order, _) in posted.items()
             if order.payment is None and (row := self._outbox.status(key)) and row.state is OutcomeState.WAITING
         }
-        signers = [approval.signer for approval in approvals[: batch.NEEDED]]
-        return posted, await self._checker.check(file, unsent, signers, incoming)
+        clearance = await self._checker.check(file, unsent, incoming)
+        if all(txid(order.raw) in clearance.elsewhere for order in unsent if order.payment):
+            return posted, clearance  # nothing is sent, so it does not matter whether the signers have changed since
+        rule = await self._checker.signing_rule(rule.signers)
+        if (approvals := rule.select(file.approvals)) is None:
+            raise UnavailableError(await self._shortfall(file, rule))
+        return self._postings(file, orders, approvals), clearance
+
+    def _postings(
+        self, file: batch.BatchFile, orders: Sequence[batch.PayrollOrder], approvals: Sequence[batch.Approval]
+    ) -> _Postings:
+        signed = attach([order.raw for order in orders], approvals)
+        return {self._key(file, order): (order, one) for order, one in zip(orders, signed, strict=True)}
+
+    async def _shortfall(self, file: batch.BatchFile, rule: SigningRule) -> str:
+        names = await trio.to_thread.run_sync(self._names)
+        return rule.shortfall(file.approvals, "batch", "lucid-node payout sign", names)
 
     def _unsent(self, posted: _Postings) -> _Postings:
         """Return the transactions that are yet to be sent. An account that another batch pays or has paid is done."""
@@ -281,23 +301,6 @@ class PayoutSender:
         rows = [self._outbox.status(self._key(file, order)) for order in orders]
         return Counter(row.state.name.lower() for row in rows if row is not None)
 
-    async def _check_approvals(self, file: batch.BatchFile) -> tuple[list[batch.PayrollOrder], list[batch.Approval]]:
-        """Return a batch's transactions and the current signers' approvals. Raises CheckFailedError if too few."""
-        orders = batch.transactions(file.network, self._payouts, file.batch)
-        now = await self._signers()
-        approvals = [approval for approval in file.approvals if approval.signer in now]
-        try:
-            for approval in approvals:
-                batch.check_approval(orders, approval)
-        except MalformedError as error:
-            raise CheckFailedError(str(error)) from error
-        if len(approvals) < batch.NEEDED:
-            raise CheckFailedError(
-                f"this batch has {len(approvals)} of the {batch.NEEDED} signatures that it needs: "
-                "run `lucid-node payout sign`"
-            )
-        return orders, approvals
-
     def _key(self, file: batch.BatchFile, order: batch.PayrollOrder) -> Key:
         if order.payment is None:
             return FUNDING, file.batch.month, order.to, file.batch.made
@@ -356,6 +359,19 @@ class PayoutSender:
             paid = sum(result.sent.state is OutcomeState.SOLID for result in results)
             self._log.info("payout.sent", month=file.batch.month, transactions=len(results), done=paid)
         return ""
+
+
+def _verified(
+    orders: Sequence[batch.PayrollOrder], approvals: Sequence[batch.Approval], rule: SigningRule
+) -> list[batch.Approval]:
+    """Return the approvals that count. Raises CheckFailedError if one of them is not for these transactions."""
+    counted = rule.counted(approvals)
+    try:
+        for approval in counted:
+            batch.check_approval(orders, approval)
+    except MalformedError as error:
+        raise CheckFailedError(str(error)) from error
+    return counted
 
 
 def _summary(what: str, reasons: Sequence[str]) -> str:

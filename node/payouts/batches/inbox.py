@@ -3,8 +3,8 @@
 Batches arrive from `payout distribute` and from other nodes (signature_exchange.py), and are stored in
 HOME/payrolls/inbox. `payout attest`, `sign` and `send` use the next one that needs them, unless they get a file.
 
-Every signature is verified before it is stored. The payments themselves are verified when a signer signs. Expired
-batches are deleted.
+Every signature is verified before it is stored, and is dropped once it no longer counts. The payments themselves are
+verified when a signer signs. Expired batches are deleted.
 """
 
 import os
@@ -119,7 +119,12 @@ def newest_batches(folder: Path) -> list[WaitingBatch]:
 def open_batches(folder: Path, now: Millis) -> list[WaitingBatch]:
     """Return those of the newest batches that have neither expired nor been paid."""
     unexpired = (one for one in newest_batches(folder) if one.file.batch.expires > now)
-    return [one for one in unexpired if not one.path.with_suffix(PAID).exists()]
+    return [one for one in unexpired if not is_paid(one.path)]
+
+
+def is_paid(path: Path) -> bool:
+    """Return whether TRON has shown the payments of a batch in the inbox as made."""
+    return path.with_suffix(PAID).exists()
 
 
 def next_batch(folder: Path, step: BatchStep | None, now: Millis) -> WaitingBatch | None:
@@ -129,12 +134,12 @@ def next_batch(folder: Path, step: BatchStep | None, now: Millis) -> WaitingBatc
     return next(iter(needing or unpaid or list_batches(folder)), None)
 
 
-def mark_paid(folder: Path, is_paid: Callable[[int, Address], bool]) -> set[int]:
+def mark_paid(folder: Path, is_made: Callable[[int, Address], bool]) -> set[int]:
     """Mark the batches in which every possible payment is made, and return their periods. Raises OSError."""
     periods = set[int]()
     for path, file in RECEIVED_BATCH.read_all(folder):
-        paid = [is_paid(file.batch.month, one.account) for one in file.batch.payments if is_ready(one)]
-        if paid and all(paid) and not path.with_suffix(PAID).exists():
+        paid = [is_made(file.batch.month, one.account) for one in file.batch.payments if is_ready(one)]
+        if paid and all(paid) and not is_paid(path):
             durable.touch(path.with_suffix(PAID))
             periods.add(file.batch.month)
     return periods
@@ -162,7 +167,7 @@ def incomplete_periods(folder: Path, now: Millis) -> WaitingPeriods:
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class BatchInbox:
-    """The payout batches that await signatures on this node. `signers` returns the treasury's current signers."""
+    """The payout batches that await signatures on this node. `signers` returns those whose signatures count."""
 
     _folder: Path
     _network: Network
@@ -188,8 +193,17 @@ class BatchInbox:
             return await trio.to_thread.run_sync(self._take, file, signers, now)
 
     async def batches(self) -> list[WaitingBatch]:
-        """Remove expired batches and return the others."""
-        return await trio.to_thread.run_sync(self._fresh, self._now())
+        """Remove expired batches and the signatures that no longer count, and return the batches that remain."""
+        batches = await trio.to_thread.run_sync(self._fresh, self._now())
+        if not any(waiting.file.approvals for waiting in batches):
+            return batches
+        async with self._one:
+            return await trio.to_thread.run_sync(self._drop_signatures, await self._signers(), self._now())
+
+    def _drop_signatures(self, signers: Collection[Address], now: Millis) -> list[WaitingBatch]:
+        return [
+            self._store(path, merge_batches([file], signers.__contains__), file) for path, file, _ in self._fresh(now)
+        ]
 
     def _fresh(self, now: Millis) -> list[WaitingBatch]:
         batches = list_batches(self._folder)
@@ -212,14 +226,12 @@ class BatchInbox:
         try:
             orders = transactions(self._network, self._payouts, file.batch)
             for approval in set(file.approvals) - known:
-                if approval.signer not in signers:
-                    raise CheckFailedError(
-                        f"0x{approval.signer.hex()} has signed this batch but is not one of the signers"
-                    )
                 check_approval(orders, approval)
         except MalformedError as error:
             raise CheckFailedError(str(error)) from error
-        whole = merge_batches([file] if ours is None else [file, ours])
+        return self._store(path, merge_batches([file, ours or file], signers.__contains__), ours)
+
+    def _store(self, path: Path, whole: BatchFile, ours: BatchFile | None) -> WaitingBatch:
         if whole != ours:
             with explain_os_errors(f"cannot write to {self._folder}"):
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -9,17 +9,18 @@ from typing import Final, NamedTuple
 from consensus.ids import Address, Digest, Millis
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.batch import SIGNING, BatchFile, PayrollBatch, PayrollOrder, PayrollPayment, net, to_attest
+from node.payouts.batches.batch import BatchFile, PayrollBatch, PayrollOrder, PayrollPayment, net, to_attest
 from node.payouts.batches.chain_state import RouterState, TokenHolder, read_holders, read_routers
 from node.payouts.batches.estimate import find_one_off, measure_costs, with_reserve
 from node.payouts.batches.kyc import is_attested_by
 from node.payouts.batches.paid_elsewhere import PaidBy, find_made, wait_paid_elsewhere
+from node.payouts.multisig.signing_rule import SigningRule
+from node.payouts.multisig.treasury import payment_rule
 from node.text.amounts import format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.reader import ContractRead, ask_each, read_balance, read_numbers
-from node.tron.responses import TronAccount
-from node.tron.transactions import ContractCall, operations_of, read, txid
+from node.tron.transactions import ContractCall, read, txid
 from node.tron.worker_client import Tron
 
 FUNDING_MS: Final = 180_000
@@ -55,10 +56,9 @@ class BatchChecker:
         self,
         file: BatchFile,
         orders: Sequence[PayrollOrder],
-        signers: Collection[Address],
         incoming: Mapping[Address, int],
     ) -> BatchClearance:
-        """Check the transactions of a batch that this node has not sent yet, with the signatures of `signers`.
+        """Check the transactions of a batch that this node has not sent yet.
 
         `incoming` has the µUSDT that are on their way to each router.
         """
@@ -66,7 +66,7 @@ class BatchChecker:
             elsewhere = await self.paid_elsewhere(file, orders)
             rest = [order for order in orders if txid(order.raw) not in elsewhere]
             try:
-                return await self._check_rest(file, rest, elsewhere, signers, incoming)
+                return await self._check_rest(file, rest, elsewhere, incoming)
             except (CheckFailedError, UnavailableError):
                 if not await find_made(self._tron, self._payouts, file, rest):  # or else another node was paying
                     raise
@@ -76,7 +76,6 @@ class BatchChecker:
         file: BatchFile,
         orders: Sequence[PayrollOrder],
         elsewhere: Mapping[Digest, PaidBy],
-        signers: Collection[Address],
         incoming: Mapping[Address, int],
     ) -> BatchClearance:
         batch = file.batch
@@ -109,12 +108,15 @@ class BatchChecker:
         check_funds(holders[self._payouts.treasury], sum(funding.values()))
         one_off = await find_one_off(self._tron, file.network, self._payouts, states, batch.month, payments)
         costs = await measure_costs(self._tron, self._payouts, states, holders, one_off)
-        _check_permission(costs.treasury, signers)
         if (needed := costs.needed_limit(payments)) > batch.fee_limit:
             raise CheckFailedError(_over_limit(needed, batch))
         sun = costs.check_affordable(list(funding), payments)
         worst_sun = costs.worst_case(list(funding), payments, batch.fee_limit)
         return BatchClearance(sun, elsewhere, withheld, frozenset(offered.keys() - funding.keys()), worst_sun)
+
+    async def signing_rule(self, elected: Collection[Address]) -> SigningRule:
+        """Return whose signatures count for a batch. Raises UnavailableError."""
+        return await payment_rule(self._tron, self._payouts.treasury, elected)
 
     async def simulate(self, batch: PayrollBatch, orders: Sequence[PayrollOrder]) -> dict[Digest, str]:
         """Simulate each payment through its funded router; return why some would fail, by transaction ID."""
@@ -195,22 +197,6 @@ def _check_router(router: RouterState, amounts: Sequence[int], funds: int) -> No
             f"{name} would have {format_amount(funds)} USDT, but its payments need {format_amount(sum(amounts))}: "
             "prepare the payout period again"
         )
-
-
-def _check_permission(treasury: TronAccount, signers: Collection[Address]) -> None:
-    """Raise UnavailableError unless the treasury's permission on TRON lets these signers call contracts."""
-    at = SIGNING - 2  # active permissions are numbered from 2
-    for permission in treasury.actives[at : at + 1]:
-        weights = dict(permission.keys)
-        may_call = int.from_bytes(permission.operations, "little") & int.from_bytes(
-            operations_of(ContractCall), "little"
-        )
-        if may_call and weights.keys() >= set(signers) and sum(weights[one] for one in signers) >= permission.threshold:
-            return
-    raise UnavailableError(
-        f"the treasury on TRON does not accept the signatures of {' and '.join(map(format_address, signers))}: "
-        "bring it in line with the elected signers with `lucid-node wallet signers`"
-    )
 
 
 def _over_limit(needed: int, batch: PayrollBatch) -> str:

@@ -29,6 +29,7 @@ from node.payouts.batches.preflight import check_funds
 from node.payouts.payrolls.payroll import Payroll, payment_id, payroll_hash
 from node.text.amounts import TRX, format_amount
 from node.tron import routers
+from node.tron.addresses import format_address
 from node.tron.transactions import EXPIRES_MS_MAX
 from node.tron.worker_client import Tron
 
@@ -169,10 +170,14 @@ class BatchBuilder:
         }
         for payment in batch.payments:
             if due.get(payment.account) != (payment.gross, payment.is_worker):
-                raise CheckFailedError(f"0x{payment.account.hex()} is not due the amount that this batch pays it")
+                raise CheckFailedError(
+                    f"{format_address(payment.account)} is not due the amount that this batch pays it"
+                )
             # An attestation selects the KYC router, which in version 1 does not know what the other has paid.
             if payment.attestation is not None and not payment.is_worker:
-                raise CheckFailedError(f"this batch attests 0x{payment.account.hex()}, which is not a node operator")
+                raise CheckFailedError(
+                    f"this batch attests {format_address(payment.account)}, which is not a node operator"
+                )
         if not 0 <= batch.fee <= FEE_MAX:
             raise CheckFailedError(
                 f"this batch deducts a fee of {format_amount(batch.fee)} USDT from each payment, "
@@ -184,7 +189,9 @@ class BatchBuilder:
         ):
             wanted = sum(net(batch, payment) for payment in batch.payments if payment.is_worker is is_worker)
             if given > wanted:
-                raise CheckFailedError(f"this batch gives the router 0x{router.hex()} more than its payments need")
+                raise CheckFailedError(
+                    f"this batch gives the router {format_address(router)} more than its payments need"
+                )
         if batch.expires <= self._now():
             raise CheckFailedError("this batch has expired: prepare another one; nobody will be paid twice")
         orders = transactions(self._network, self._payouts, batch)

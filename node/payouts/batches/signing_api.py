@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Address, Digest, Network
+from node.accounts.account_names import THIS_NODE
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UsageError
@@ -25,7 +26,10 @@ from node.payouts.batches.kyc_list import FORM, read_kyc_list
 from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.batches.signature_exchange import SignatureExchange
 from node.payouts.multisig.router_keys import RouterKeys, RouterKeyTracker
+from node.payouts.multisig.signing_rule import SigningRule
+from node.payouts.multisig.treasury import payment_rule
 from node.tron.addresses import format_address
+from node.tron.worker_client import Tron
 from node.wallet.signers import VaultSigner, select_account, sign_all
 
 LASTS_S: Final = 30 * 86_400
@@ -36,8 +40,8 @@ LASTS_S: Final = 30 * 86_400
 class SigningApi:
     """The daemon calls that attest and sign payout batches.
 
-    `keys` has the node's current account first; `signers` returns the treasury's current signers. Without `tracker`,
-    the compliance key is the one in the network file.
+    `keys` has the node's current account first; `signers` returns the elected signers. Without `tracker`, the
+    compliance key is the one in the network file. Without `tron`, only the vote decides who may sign.
     """
 
     _payouts: Payouts
@@ -48,6 +52,7 @@ class SigningApi:
     _network: Network
     _kyc_secret: bytes
     _tracker: RouterKeyTracker | None = None
+    _tron: Tron | None = None
 
     def register(self, control: ControlServer) -> None:
         control.register(calls.PAYOUT_DUTIES, self._duties)
@@ -106,10 +111,12 @@ class SigningApi:
         file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         orders = (await self._preparing.review(file)).orders
         check_payable(file.batch)
-        signers = await self._signers()
-        me = select_account(self._keys, signers)
-        if me not in signers:
-            raise CheckFailedError(f"this node's account, {format_address(me)}, is not one of the three signers")
+        rule = SigningRule(elected=await self._signers())
+        if self._tron is not None:
+            rule = await payment_rule(self._tron, self._payouts.treasury, rule.signers)
+        me = select_account(self._keys, rule.signers)
+        if (refusal := rule.refusal(me, {me: THIS_NODE})) is not None:
+            raise CheckFailedError(refusal)
         raws = [order.raw for order in orders]
         signatures = await trio.to_thread.run_sync(sign_all, VaultSigner(self._keys[me]), raws, lambda _done: None)
         return await self._passing.submit(BatchFile(file.network, file.batch, (Approval(me, signatures),)))

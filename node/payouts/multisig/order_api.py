@@ -3,7 +3,7 @@
 A reviewer plans the order's request itself, and accepts only transactions that make exactly the calls of its own plan.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
@@ -22,7 +22,8 @@ from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_plans import PARTS_MAX, TRANSFER, OrderPlan, OrderPlanner, keys_and_caps
 from node.payouts.multisig.order_progress import OrderProgress, OrderTracker, call_of
 from node.payouts.multisig.shared_sending import SIGNED, send_shared
-from node.payouts.multisig.treasury import missing_signers
+from node.payouts.multisig.signing_rule import approvals_of, attach
+from node.payouts.multisig.treasury import payment_rule
 from node.text.amounts import format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
@@ -81,13 +82,14 @@ def write_transactions(transactions: Sequence[SignedTransaction]) -> list[order_
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class TreasuryOrderApi:
-    """The daemon calls for treasury orders. `signers` returns the treasury's current signers."""
+    """The daemon calls for treasury orders. `signers` returns the elected signers."""
 
     _payouts: Payouts
     _planner: OrderPlanner
     _tron: Tron
     _outbox: TronOutbox
     _signers: Callable[[], Awaitable[Collection[Address]]]
+    _names: Callable[[], Mapping[Address, str]] = dict
     _sending: trio.Lock = field(default_factory=trio.Lock, init=False)
 
     def register(self, control: ControlServer) -> None:
@@ -216,16 +218,16 @@ class TreasuryOrderApi:
         self, request: order_calls.TreasuryRequest, transactions: Sequence[SignedTransaction], at: int
     ) -> SignedTransaction:
         """Check one transaction of an order. After the first, the books have moved on and the IDs protect the rest."""
-        signers = await self._signers()
-        signed, *_ = [_with_needed_signatures(one, signers) for one in transactions[at:]]
+        approvals = approvals_of(transactions[at:])
+        rule = await payment_rule(self._tron, self._payouts.treasury, await self._signers())
+        if (selected := rule.select(approvals)) is None:
+            names = await trio.to_thread.run_sync(self._names)
+            raise CheckFailedError(rule.shortfall(approvals, "order", "lucid-node treasury sign FILE", names))
+        (signed,) = attach([transactions[at].raw], selected)
         if at == 0:
             await self._check(request, transactions)
         else:
             await self._simulate(call_of(signed))
-        if await missing_signers(self._tron, signed):
-            raise CheckFailedError(
-                "the treasury on TRON does not accept these signers yet: see `lucid-node wallet signers`"
-            )
         return signed
 
     async def _explain(
@@ -283,14 +285,3 @@ class TreasuryOrderApi:
             pending = {**keys_and_caps(change.settings), "due": due, "is_due": due <= (await tron.newest()).time}
         settings = keys_and_caps(await settings_of(tron, payouts.kyc_router))
         return {"routers": summaries, "settings": settings, "pending": pending}
-
-
-def _with_needed_signatures(signed: SignedTransaction, signers: Collection[Address]) -> SignedTransaction:
-    """Keep two signatures of current signers, because TRON rejects others. Raises CheckFailedError."""
-    by_signer = {signer_of(signed.raw, signature): signature for signature in signed.signatures}
-    valid = [signature for signer, signature in by_signer.items() if signer in signers]
-    if len(valid) < NEEDED:
-        raise CheckFailedError(
-            f"this order has {len(valid)} of the {NEEDED} signatures that it needs: run `lucid-node treasury sign FILE`"
-        )
-    return SignedTransaction(signed.raw, tuple(valid[:NEEDED]))

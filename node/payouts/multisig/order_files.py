@@ -1,29 +1,29 @@
 """Treasury orders as the JSON files that the signers pass around."""
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from consensus.ids import Address
 from node.control.client import ask
-from node.exits import CheckFailedError, CommandError, UsageError, explain_os_errors
+from node.exits import CommandError, UsageError, explain_os_errors
 from node.files.input_files import read_input
 from node.files.output_files import output
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network, network_of
+from node.payouts.batches.batch import Approval
 from node.payouts.batches.kyc import kyc_hash
 from node.payouts.batches.kyc_list import clean_reference
 from node.payouts.calls import CONCEAL_KYC, KycHashes
 from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_api import read_transactions, write_transactions
-from node.payouts.multisig.treasury import check_is_signer
+from node.payouts.multisig.signing import SigningReview, parse_accounts, review_signing
+from node.payouts.multisig.signing_rule import approvals_of, attach
 from node.text.value_parsers import decode_text
-from node.tron.addresses import format_address, parse
-from node.tron.transactions import SignedTransaction, signer_of
-from node.wallet.signers import SignerChoice, sign_all, signer
+from node.tron.addresses import parse
+from node.tron.transactions import SignedTransaction
 from pipeline import durable
 
 ORDER_BYTES_MAX: Final = 256 << 10
@@ -31,11 +31,11 @@ ORDER_BYTES_MAX: Final = 256 << 10
 
 @dataclass(frozen=True, slots=True)
 class ReviewedOrder:
-    """An order's file, its transactions, and the findings of this node, which builds the same ones."""
+    """An order's file, and the findings of this node, which builds the same transactions."""
 
     name: str
-    transactions: Sequence[SignedTransaction]
     review: order_calls.OrderReview
+    signing: SigningReview
 
 
 def check_treasury(home: Home) -> None:
@@ -57,44 +57,42 @@ def manual_payment(home: Home, period: int, account: str, kyc: str | None) -> or
     return request
 
 
-def create_order(home: Home, request: order_calls.TreasuryRequest, out: str) -> order_calls.OrderReview:
+def create_order(home: Home, request: order_calls.TreasuryRequest, out: str) -> ReviewedOrder:
     """Have the daemon build an order, and write it to a new file."""
     check_treasury(home)
     review = ask(home.path, order_calls.PREPARE_TREASURY_ORDER, request)
     with output(out) as file:
         file.write(_encode(review["order"]))
-    return review
+    return _reviewed(home, out, review["order"], review)
 
 
 def review_order(home: Home, name: str) -> ReviewedOrder:
     """Have the daemon check an order's file. Raises CommandError if it must not be signed."""
     check_treasury(home)
     order = _read_order(name)
-    return ReviewedOrder(name, read_transactions(order), ask(home.path, order_calls.REVIEW_TREASURY_ORDER, order))
+    return _reviewed(home, name, order, ask(home.path, order_calls.REVIEW_TREASURY_ORDER, order))
 
 
-def sign_order(
-    home: Home, order: ReviewedOrder, choice: SignerChoice, progress: Callable[[int], None]
-) -> tuple[Address, int]:
-    """Add a signature to an order's file. Return the signer, and how many of the treasury's signers have signed."""
-    raws = [signed.raw for signed in order.transactions]
-    allowed = [Address(bytes.fromhex(account)) for account in order.review["signers"]]
-    with signer(home, choice.spec, choice.passphrase_file, allowed) as key:
-        account = key.address
-        check_is_signer(account, allowed)
-        if account in _signers(order.transactions):
-            raise CheckFailedError(
-                f"{format_address(account)} has already signed this order: pass it to the next signer"
-            )
-        signatures = sign_all(key, raws, progress)
-    added = [SignedTransaction(raw, (signature,)) for raw, signature in zip(raws, signatures, strict=True)]
-    whole = _merge([order.transactions, added])
+def _reviewed(
+    home: Home, name: str, order: order_calls.TreasuryOrder, review: order_calls.OrderReview
+) -> ReviewedOrder:
+    transactions = read_transactions(order)
+    raws, elected = [signed.raw for signed in transactions], parse_accounts(review["signers"])
+    return ReviewedOrder(name, review, review_signing(home, raws, approvals_of(transactions), elected))
+
+
+def save_order(order: ReviewedOrder, approval: Approval) -> list[Approval]:
+    """Add an approval to an order's file, and drop those that do not count. Return the ones that it then has."""
+    raws = order.signing.raws
+    whole = attach(raws, [*order.signing.approvals, approval])
     with suppress(CommandError):  # another signer may have signed the same file in the meantime
         whole = _merge([whole, read_transactions(_read_order(order.name))])
-    signed = order_calls.TreasuryOrder(request=order.review["order"]["request"], transactions=write_transactions(whole))
+    approvals = order.signing.rule.counted(approvals_of(whole))
+    transactions = write_transactions(attach(raws, approvals))
+    signed = order_calls.TreasuryOrder(request=order.review["order"]["request"], transactions=transactions)
     with explain_os_errors(f"{order.name} cannot be written"):
         durable.replace(Path(order.name), _encode(signed))
-    return account, len(_signers(whole) & set(allowed))
+    return approvals
 
 
 def join_orders(home: Home, names: Sequence[str]) -> order_calls.TreasuryOrder:
@@ -118,11 +116,6 @@ def _read_order(name: str) -> order_calls.TreasuryOrder:
 
 def _encode(order: order_calls.TreasuryOrder) -> bytes:
     return json.dumps(order, indent=1).encode() + b"\n"
-
-
-def _signers(transactions: Sequence[SignedTransaction]) -> set[Address]:
-    """Return the accounts that have signed every transaction."""
-    return set.intersection(*({signer_of(raw, one) for one in signatures} for raw, signatures in transactions))
 
 
 def _merge(copies: Sequence[Sequence[SignedTransaction]]) -> list[SignedTransaction]:

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 from consensus.encoding import MalformedError
-from consensus.ids import Address
 from node.control.client import ask
 from node.exits import CheckFailedError, CommandError, UsageError, explain_os_errors
 from node.files.input_files import read_input
@@ -19,14 +18,14 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import Payouts
+from node.payouts.batches.batch import Approval
 from node.payouts.calls import CHECK_TRANSACTION, CheckTransactionArguments
+from node.payouts.multisig.signing import SigningReview, review_signing
+from node.payouts.multisig.signing_rule import approvals_of
 from node.payouts.transaction_review import transaction_problem
 from node.text.console import format_time
 from node.text.value_parsers import decode_text
-from node.tron.addresses import format_address
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
-from node.wallet.describe_transaction import USDT
-from node.wallet.signers import SignerChoice, signer
 from pipeline import durable
 from pipeline.clock import wall_ms
 
@@ -40,6 +39,11 @@ class TransactionFile:
     signed: SignedTransaction
 
 
+def review_transaction(home: Home, signed: SignedTransaction, *, is_emergency: bool = False) -> SigningReview:
+    """Compare a transaction with the vote and with the signers on TRON. A signer may be offline."""
+    return review_signing(home, [signed.raw], approvals_of([signed]), is_emergency=is_emergency)
+
+
 def check_signable(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
     """Raise CommandError if a transaction has expired, or `check_addresses` refuses it."""
     if (until := read(raw).expires_ms) < wall_ms():
@@ -47,29 +51,24 @@ def check_signable(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
     check_addresses(home, raw, warn)
 
 
-def sign_transaction(home: Home, file: TransactionFile, choice: SignerChoice) -> tuple[Address, int]:
-    """Add a signature to a transaction's file. Return the signer and the number of signatures."""
-    raw, earlier = file.signed
-    with signer(home, choice.spec, choice.passphrase_file) as key:
-        address = key.address
-        if address in {signer_of(raw, signature) for signature in earlier}:
-            raise CheckFailedError(
-                f"{format_address(address)} has already signed this transaction: pass it to the next signer"
-            )
-        own = key.sign(raw)
+def save_transaction(file: TransactionFile, review: SigningReview, approval: Approval) -> list[Approval]:
+    """Add an approval to a transaction's file, and drop those that do not count. Return the ones that it then has."""
+    earlier = [*review.approvals]
     with suppress(CommandError):  # another signer may have signed the same file in the meantime
-        if (latest := read_transaction(file.name).signed).raw == raw:
-            earlier += latest.signatures
-    signatures = [*{signer_of(raw, signature): signature.hex() for signature in (*earlier, own)}.values()]
+        if (latest := read_transaction(file.name).signed).raw == file.signed.raw:
+            earlier += approvals_of([latest])
+    approvals = review.rule.counted([*earlier, approval])
+    signatures = [one.signatures[0].hex() for one in approvals]
     with explain_os_errors(f"{file.name} cannot be written"):
         durable.replace(Path(file.name), _json({**file.document, "signature": signatures}))
-    return address, len(signatures)
+    return approvals
 
 
-def write_unsigned(name: str, raw: bytes) -> None:
-    """Write a transaction to a new file, for its signers."""
+def write_unsigned(home: Home, name: str, raw: bytes) -> SigningReview:
+    """Write a transaction to a new file, and return who has to sign it."""
     with output(name) as file:
         file.write(_json(_unsigned_json(raw)))
+    return review_transaction(home, SignedTransaction(raw, ()))
 
 
 def check_addresses(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
@@ -87,18 +86,6 @@ def check_addresses(home: Home, raw: bytes, warn: Callable[[str], None]) -> None
 def known_payouts(home: Home) -> Payouts | None:
     """Return the payout configuration, if the data directory exists and has one."""
     return current_payouts(joined_network(home) if home.path.exists() else None)
-
-
-def account_names(home: Home) -> dict[Address, str]:
-    """Return the names of the TRON accounts in this node's network file."""
-    if (payouts := known_payouts(home)) is None:
-        return {}
-    names = {payouts.usdt: USDT, payouts.treasury: "the treasury", payouts.router: "the payout router"}
-    names |= dict.fromkeys(payouts.former_routers, "a former payout router")
-    return names | {
-        payouts.kyc_router: "the KYC payout router",
-        payouts.compliance: "the network file's compliance key",
-    }
 
 
 def read_transaction(name: str) -> TransactionFile:

@@ -3,15 +3,19 @@
 The vote is recorded in our chain's SignerRegistry. Two of the previous signers must sign the permission update.
 """
 
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from typing import Final, NamedTuple
 
-from consensus.encoding import MalformedError
+import trio
+
 from consensus.ids import Address
-from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
-from node.payouts.batches.batch import NEEDED
+from node.payouts.batches.batch import NEEDED, SIGNING
 from node.payouts.multisig.order_calls import TrxMove
+from node.payouts.multisig.router_keys import PATIENCE_S
+from node.payouts.multisig.signing_rule import SigningRule, permission_for
 from node.payouts.recipients import check_on_tron
 from node.text.amounts import format_amount
 from node.tron import transactions
@@ -50,8 +54,7 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     account = await tron.account(treasury)
     signers = tuple(voted)
     wanted = multisig_permissions(treasury, signers)
-    owner = account.owner_permission
-    present = tuple(key for key, _ in owner.keys) if owner is not None else (treasury,)
+    present = controlling_keys(account, treasury)
     if has_permissions(account, wanted):
         return TreasuryChange(present, signers, None)
     prices = await tron.prices()
@@ -65,6 +68,27 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     return TreasuryChange(
         present, signers, transactions.draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS)
     )
+
+
+def controlling_keys(account: TronAccount, treasury: Address) -> tuple[Address, ...]:
+    """Return the keys that can change the treasury's signers on TRON."""
+    return tuple(key for key, _ in permission_for(account, treasury, 0, transactions.UpdatePermissions).keys)
+
+
+async def payment_rule(tron: Tron, treasury: Address, elected: Collection[Address]) -> SigningRule:
+    """Return whose signatures count for the treasury's batches and orders. Raises UnavailableError."""
+    account = await tron.account(treasury)
+    return SigningRule(permission_for(account, treasury, SIGNING, transactions.ContractCall), elected)
+
+
+async def accepted_signers(
+    tron: Tron, treasury: Address, elected: Callable[[], Awaitable[Collection[Address]]]
+) -> Collection[Address]:
+    """Return the signers of `payment_rule`, or the elected ones if TRON does not answer. Sending asks TRON again."""
+    signers = await elected()
+    with suppress(CommandError), trio.move_on_after(PATIENCE_S):
+        return (await payment_rule(tron, treasury, signers)).signers
+    return signers
 
 
 def has_permissions(account: TronAccount, wanted: transactions.UpdatePermissions) -> bool:
@@ -101,36 +125,6 @@ async def draft_trx_move(tron: Tron, payouts: Payouts, to: Address, amount: int 
     return {"raw": draft(amount).hex(), "amount": amount, "remains": most - amount}
 
 
-async def missing_signers(tron: Tron, signed: transactions.SignedTransaction) -> tuple[Address, ...]:
-    """Return the addresses that have not signed a multisig transaction yet; empty if it has enough signatures.
-
-    Raises MalformedError or UnavailableError.
-    """
-    transaction = transactions.read(signed.raw)
-    owner = transaction.operation.owner
-    account = await tron.account(owner)
-    rules = [account.owner_permission or transactions.TronPermission("owner", 1, ((owner, 1),)), None, *account.actives]
-    rule = rules[transaction.permission] if transaction.permission < len(rules) else None
-    if rule is None:
-        raise MalformedError(
-            f"the account {format_address(owner)} has no permission {transaction.permission}, "
-            "the set of keys that the transaction names for signing"
-        )
-    signers = {transactions.signer_of(signed.raw, signature) for signature in signed.signatures}
-    if sum(weight for key, weight in rule.keys if key in signers) >= rule.threshold:
-        return ()
-    return tuple(key for key, _ in rule.keys if key not in signers)
-
-
 def _plain(permission: transactions.TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
     """Return a permission in a form that ignores its name and the order of its keys."""
     return permission.threshold, frozenset(permission.keys), permission.operations
-
-
-def check_is_signer(account: Address, signers: Collection[Address]) -> None:
-    """Raise CheckFailedError unless an account is one of the treasury's signers."""
-    if account not in signers:
-        raise CheckFailedError(
-            f"{format_address(account)} is not one of the three signers of the treasury: "
-            f"{', '.join(map(format_address, signers))}"
-        )

@@ -18,7 +18,6 @@ from node.payouts.batches.batch import (
     BatchFile,
     PayoutAddress,
     PayrollPayment,
-    attach_signatures,
     check_approval,
     merge_batches,
     payout_address_digest,
@@ -26,6 +25,7 @@ from node.payouts.batches.batch import (
     transactions,
     with_attestations,
 )
+from node.payouts.multisig.signing_rule import SigningRule, attach
 from node.payouts.payrolls.payroll import payment_id
 from node.tron import routers
 from node.tron.transactions import ContractCall, read
@@ -74,7 +74,7 @@ def test_each_transaction_carries_two_of_three_signatures() -> None:
     orders = transactions(NETWORK, PAYOUTS, BATCH)
     for one in file.approvals:
         check_approval(orders, one)
-    signed = [*attach_signatures(orders, file.approvals)]
+    signed = attach([order.raw for order in orders], SigningRule().select(file.approvals))
     assert [one.raw for one in signed] == [one.raw for one in orders]
     assert {len(one.signatures) for one in signed} == {2}
 

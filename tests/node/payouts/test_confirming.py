@@ -18,7 +18,7 @@ from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network, load, network_of
 from node.network_spec.network_file import TIMINGS, Carrier, Mode, stage_of, stages_of
-from node.payouts.batches.batch import Approval, BatchFile, read_batch
+from node.payouts.batches.batch import Approval, BatchFile, read_batch, transactions
 from node.payouts.batches.batch_api import PayoutSetupApi
 from node.payouts.batches.kyc import kyc_hash
 from node.payouts.calls import REVIEW_BATCH, SEND_BATCH, SendBatchArguments, SendBatchResult
@@ -28,6 +28,7 @@ from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer
 from node.wallet.passphrases import unlock
 from node.wallet.rotation import rotate
+from node.wallet.signers import VaultSigner
 from pipeline.clock import wall_ms
 from tests.node.payouts.bank import ME, OTHER, PAYEE, SECRET, TRX, bank
 from tests.node.payouts.batches import BATCH, BOB
@@ -116,7 +117,9 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
         sent.extend([] if request.args.get("look") else [request.args])
         return {"month": 3, "transactions": [], "sun": 42 * TRX, "worst_sun": 99 * TRX}
 
-    signers, sent = [OTHER], []
+    other_key = VaultSigner(b"\x23" * 32)
+    other = other_key.address
+    signers, sent = [other], []
 
     async def review(request: Request[Any]) -> Any:
         os.close(request.take_fd())
@@ -132,13 +135,15 @@ async def test_person_is_asked_and_a_script_is_not(tmp_path: Path, monkeypatch: 
         signers.append(unlock(home, None).address)
         assert (await run("payout", "sign", batch, answer="n\n"))[0] == 1
         assert not read_batch(batch.read_bytes()).approvals
-        assert "One more signer is needed" in (await run("payout", "sign", batch, "--yes"))[1]
+        assert f"from {format_address(other)}, with" in (await run("payout", "sign", batch, "--yes"))[1]
         assert [approval.signer for approval in read_batch(batch.read_bytes()).approvals] == signers[1:]
         code, said = await run("payout", "send", batch, answer="\n")
 
         first = read_batch(batch.read_bytes())
         rival = replace(first.batch, made=first.batch.made + 1)
-        signed_once = pack(BatchFile(first.network, rival, (Approval(OTHER, first.approvals[0].signatures),)))
+        orders = transactions(first.network, current_payouts(joined_network(home)), rival)
+        approval = Approval(other, tuple(other_key.sign(order.raw) for order in orders))
+        signed_once = pack(BatchFile(first.network, rival, (approval,)))
         for words, answer, sends in (
             (["--yes"], None, 0),
             ([], "y\nn\n", 0),

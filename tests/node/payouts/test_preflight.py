@@ -55,7 +55,7 @@ async def test_each_unmet_precondition_stops_the_batch_before_its_first_transact
 
         elected = replace(stage.payouts, signers=(address_of(SIGNERS[0]), address_of(AUTHOR), PEOPLE[9]))
         async with sending(stage.tron, stage.store, elected, tmp_path) as other:
-            await refused(good, "does not accept the signatures", other, AUTHOR)
+            await refused(good, "TRON does not accept that key yet", other, AUTHOR)
 
         await stage.pause(AUTHOR, pause=True)
         await refused(good, "is paused: its pauser")

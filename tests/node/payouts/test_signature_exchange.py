@@ -134,7 +134,6 @@ async def test_inbox_keeps_only_valid_signatures_and_unexpired_batches(tmp_path:
     for wrong, why in (
         (replace(good, signer=PAYOUTS.signers[1]), "do not match this batch"),
         (replace(good, signatures=good.signatures[1:]), "belong to another batch"),
-        (approved(BATCH, STRANGERS_KEY), "not one of the signers"),
     ):
         with pytest.raises(CheckFailedError, match=why):
             await inbox.take(BatchFile(NETWORK, BATCH, (good, wrong)))
@@ -144,7 +143,7 @@ async def test_inbox_keeps_only_valid_signatures_and_unexpired_batches(tmp_path:
         with pytest.raises(CheckFailedError, match="in the future or valid for more than a day"):
             await inbox.take(replace(FILE, batch=strange))
     assert list_batches(tmp_path) == []
-    assert (await inbox.take(signed_by(SIGNERS[0]))).is_news
+    assert (await inbox.take(signed_by(SIGNERS[0], STRANGERS_KEY))).is_news
     assert not (await inbox.take(FILE)).is_news  # stored signatures are never removed
     assert [one.file for one in await inbox.batches()] == [signed_by(SIGNERS[0])]
     for number in range(1, BATCHES_MAX):

@@ -21,7 +21,8 @@ from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.network_spec.payout_config import Payouts
-from node.payouts.multisig.transaction_files import read_transaction, sign_transaction
+from node.payouts.multisig.signing import approve
+from node.payouts.multisig.transaction_files import read_transaction, review_transaction, save_transaction
 from node.payouts.multisig.treasury import multisig_permissions
 from node.payouts.multisig.treasury_api import TreasuryApi
 from node.runtime.log import EventLog
@@ -153,7 +154,9 @@ async def test_two_nodes_change_the_signers_once_and_move_trx_once(rig: Treasury
         """Have signers who have all read the file before any of them signs add their signatures."""
         unsigned = read_transaction(str(file))
         for at in signers:
-            await trio.to_thread.run_sync(sign_transaction, people[at][0], unsigned, SignerChoice("vault", None))
+            home = people[at][0]
+            review = review_transaction(home, unsigned.signed)
+            save_transaction(unsigned, review, approve(home, review, SignerChoice(), lambda _done: None))
 
     async def voted() -> list[Address]:
         return rig.voted

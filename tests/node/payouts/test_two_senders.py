@@ -55,7 +55,7 @@ async def test_slower_node_reports_the_payments_of_the_faster(tmp_path, monkeypa
     async with two_senders(tmp_path) as (stage, slow, fast):
         ours = await signed(stage)
         theirs = ours if is_same else await signed(stage, 1)
-        step = {"before the checks": "_check_approvals", "after the checks": "_clear"}.get(overtaken_at, "_simulate")
+        step = {"before the checks": "_signers", "after the checks": "_clear"}.get(overtaken_at, "_simulate")
         original, overtaken = getattr(slow, step), []
 
         async def overtake(*arguments):

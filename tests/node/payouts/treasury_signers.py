@@ -21,6 +21,7 @@ from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.multisig.order_api import TreasuryOrderApi
 from node.payouts.multisig.order_plans import OrderPlanner
 from node.payouts.multisig.router_keys import RouterKeyTracker
+from node.payouts.multisig.treasury_api import TreasuryApi
 from node.payouts.payrolls.payroll import Payroll, PeriodSpan, Snapshot, calculate_payroll
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.runtime.log import EventLog
@@ -148,6 +149,7 @@ async def signers_of(
                 control
             )  # type: ignore[arg-type]
             TreasuryOrderApi(payouts, planner, stage.tron, outbox, signers).register(control)
+            TreasuryApi(payouts, stage.tron, outbox, signers).register(control)
             nursery.start_soon(outbox.run)
             await nursery.start(control.serve)
         yield Signers(homes, capfd)
