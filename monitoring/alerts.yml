@@ -399,11 +399,47 @@ groups:
           summary: "{{ $labels.node }}: a closed payout period has unpaid amounts"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PayoutsWait
-        expr: max without (code) (lucid_finding{code=~"payouts[.]unsigned|payouts[.]unattested"}) > 0
+        expr: max without (code) (lucid_finding{code=~"payouts[.]unsigned|payouts[.]unattested|payouts[.]unsent"}) > 0
         for: 60m
         keep_firing_for: 15m
         labels:
           severity: info
         annotations:
           summary: "{{ $labels.node }}: payouts are waiting for a signature"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: PayoutsStopped
+        expr: max without (code) (lucid_finding{code=~"payouts[.]stopped|routers[.]paused"}) > 0
+        for: 60m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: payouts cannot be made"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: DecisionWaits
+        expr: max without (code) (lucid_finding{code=~"proposal[.]vote|proposal[.]execute|admission[.]endorse|revision[.]install|routers[.]apply"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.node }}: a decision of the members waits for you"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: SignaturesMissing
+        expr: max without (code) (lucid_finding{code=~"signatures[.]missing"}) > 0
+        for: 360m
+        keep_firing_for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.node }}: a file is not signed or not sent yet"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: SignersDiffer
+        expr: max without (code) (lucid_finding{code=~"signers[.]change"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the treasury's signers differ from the vote"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"

@@ -95,7 +95,6 @@ AWAKE_TIME = {
     ),
     "it paces work or retries, and nothing expires meanwhile": (
         "node/joining/sync/history.py:run",
-        "node/payouts/payrolls/due_watch.py:run",
         "node/sessions/replicas/disk_upkeep.py:_compare_file",
         "node/sessions/replicas/review.py:run",
         "pipeline/sources/capture.py:capture",

@@ -29,6 +29,7 @@ PAGE_LINKS: Final[Mapping[str, str]] = {
     "/access": "Open Unattended access",
     "/backups": "Open Backups",
     "/backups/restore": "Finish the restore",
+    "/governance": "Open Governance",
     "/keys": "Open Keys",
     "/log": "Open the log",
     "/network": "Open Network",
@@ -54,6 +55,8 @@ _REMOVE_CAUSE: Final = "Remove the cause that the details name. Lucid tries agai
 _CHECK_BACKUP_DISK: Final = (
     "Reconnect the backup disk. It may be full, read-only or faulty: the details name the cause."
 )
+_CHECK_AND_WAIT: Final = "Check that you agree with it. You have nothing else to do yet."
+_NEXT_STEP: Final = "Take the step that the details name."
 _RECOVER: Final = "Run `lucid-node recover`."
 _INSTALL_TOR: Final = "Run `lucid-node install-tor`."
 _WAIT: Final = "Wait a minute."
@@ -650,6 +653,30 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "Payouts are waiting for the identity check of their recipients.",
             "Attest the recipients who have passed it.",
             "/payouts",
+        ),
+        "payouts.unsent": Advice("Payouts are signed, but not sent.", "Send them before they expire.", "/payouts"),
+        "payouts.stopped": Advice("Payouts could not be sent.", _FOLLOW_DETAILS, "/payouts"),
+        "payouts.held": Advice(
+            "Some payments wait for an identity check or a lower fee.", "Prepare them again later.", "/payouts"
+        ),
+        "routers.paused": Advice("Payouts are paused.", "The holder of the pause key can resume them.", "/payouts"),
+        "routers.pending": Advice("The signers have proposed new keys or caps for payouts.", _CHECK_AND_WAIT),
+        "routers.apply": Advice("The new keys or caps for payouts can be applied.", _RUN_COMMAND),
+        "signers.change": Advice("The treasury's signers are not the elected ones.", _RUN_COMMAND),
+        "signers.pending": Advice(
+            "The elected signers do not control the treasury yet.", "Ask the current signers to change that."
+        ),
+        "signatures.missing": Advice("A file that needs several signatures is not carried out yet.", _NEXT_STEP),
+        "leaving.key_in_use": Advice("Money or a role depends on the key of this leaving node.", _RUN_COMMAND),
+        "proposal.vote": Advice("A proposal waits for your vote.", "Vote before the deadline.", "/governance"),
+        "proposal.pending": Advice("A proposal is under way.", _CHECK_AND_WAIT, "/governance"),
+        "proposal.execute": Advice("A proposal has passed.", "Execute it before it expires.", "/governance"),
+        "admission.endorse": Advice(
+            "Other voters ask for your decision about a member.", "Endorse it if you agree.", "/settings/network"
+        ),
+        "pool.pending": Advice("Your pool is not registered yet.", "Ask its other signers to join it."),
+        "revision.install": Advice(
+            "The members have a newer network file.", "Review it, and install it.", "/settings/network"
         ),
     },
     "TRON nodes": {

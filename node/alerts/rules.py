@@ -180,9 +180,22 @@ RULES: Final = (
         "PayoutsWait",
         Severity.INFO,
         "payouts are waiting for a signature",
-        ("payouts.unsigned", "payouts.unattested"),
+        ("payouts.unsigned", "payouts.unattested", "payouts.unsent"),
         HOUR_MS,
     ),
+    AlertRule(
+        "PayoutsStopped", Severity.WARNING, "payouts cannot be made", ("payouts.stopped", "routers.paused"), HOUR_MS
+    ),
+    AlertRule(
+        "DecisionWaits",
+        Severity.INFO,
+        "a decision of the members waits for you",
+        ("proposal.vote", "proposal.execute", "admission.endorse", "revision.install", "routers.apply"),
+    ),
+    AlertRule(
+        "SignaturesMissing", Severity.INFO, "a file is not signed or not sent yet", ("signatures.missing",), 6 * HOUR_MS
+    ),
+    AlertRule("SignersDiffer", Severity.WARNING, "the treasury's signers differ from the vote", ("signers.change",)),
 )
 OF_DAEMON: Final = frozenset(
     {
@@ -199,6 +212,7 @@ OF_DAEMON: Final = frozenset(
         "IdentityTwice",
         "PartFails",
         "PayoutsDue",
+        "DecisionWaits",
     }
 )
 """Alerts whose findings come only from a connected daemon. Without one they cannot be known to be resolved."""

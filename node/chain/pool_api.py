@@ -65,7 +65,7 @@ class PoolApi:
         self._network = participant.spec.network
 
     def register(self, control: ControlServer) -> None:
-        control.register(pool_calls.POOLS, self._overview)
+        control.register(pool_calls.POOLS, self.overview)
         control.register(pool_calls.CREATE_POOL, self._create)
         control.register(pool_calls.JOIN_POOL, self._join)
         control.register(pool_calls.LEAVE_POOL, self._leave)
@@ -111,7 +111,7 @@ class PoolApi:
 
     async def _leave(self, request: Request[NoFields]) -> pool_calls.PoolOverview:
         await self._host.request(SetPool(None))
-        return await self._overview(request)
+        return await self.overview(request)
 
     def _describe(self, terms: PoolRegistration) -> pool_calls.JoinedPool:
         _, signer = self._local()
@@ -129,7 +129,8 @@ class PoolApi:
             "on_standby": [key.hex() for key in terms.keys if signer.is_on_standby(name, key, slot - 1)],
         }
 
-    async def _overview(self, _request: Request[NoFields]) -> pool_calls.PoolOverview:
+    async def overview(self, _request: Request[NoFields]) -> pool_calls.PoolOverview:
+        """Return this node's pool and the registered ones."""
         own, signer = self._local()
         participant = self._participant
         state, _ = participant.next()

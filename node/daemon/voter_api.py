@@ -85,7 +85,7 @@ class VoterApi:
         self._participant = participant
 
     def register(self, control: ControlServer) -> None:
-        control.register(calls.MEMBERS, self._members)
+        control.register(calls.MEMBERS, self.members)
         control.register(calls.ENDORSE, self._endorse)
         control.register(calls.RESUME_VOTING, self._resume_voting)
 
@@ -133,7 +133,8 @@ class VoterApi:
         }
         return {node for node in known if not is_marker(node)}
 
-    async def _members(self, _request: Request[NoFields]) -> calls.MemberList:
+    async def members(self, _request: Request[NoFields]) -> calls.MemberList:
+        """Return the known nodes, and the voters' decisions and requests about each."""
         context = self._context
         contacts = await trio.to_thread.run_sync(read_contacts, context.opened.home.contacts)
         names = await trio.to_thread.run_sync(PeerNames(context.opened.home.names).all)
@@ -147,10 +148,18 @@ class VoterApi:
         connected = {context.me, *context.peer.connected}
         uptime_of = uptimes(at)
         adverts = dict(context.presence.adverts())
+        cast = {} if at.roster is None else at.roster.ballots
         rows = list[calls.MemberRow]()
         for node in self._known_nodes(state):
             role = role_of(at, node)
             admitting, sharing, dismissing = _open_requests(at, asked, node)
+            subjects = node, next_share_marker(at.roster, node), next_marker(at.roster, node)
+            epochs = [
+                cast.get(Ballot(subject, admit, voter), at.epoch)
+                for subject in subjects
+                for admit in (True, False)
+                for voter in asked.get((subject, admit), ())
+            ]
             rows.append(
                 {
                     "node": node.hex(),
@@ -168,6 +177,7 @@ class VoterApi:
                     ],
                     "no_vote": has_share(at.roster, node) and not is_admitted(at, node),
                     "admit_no_vote": [voter.hex() for voter in sharing],
+                    "lapses": context.calendar.starts(min(epochs) + BALLOT_EPOCHS) if epochs else None,
                     "uptime": uptime_of.get(node),
                     "leaving": node in adverts and adverts[node].has_flag(LEAVING),
                     "offers_space": adverts[node].capacity > 0 if node in adverts else None,

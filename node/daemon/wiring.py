@@ -30,9 +30,9 @@ from node.daemon.features.network_features import (
     WebFeature,
 )
 from node.daemon.features.payout_features import (
-    DuePayoutsFeature,
     PayoutFeature,
     PayoutRequestFeature,
+    TreasuryWatchFeature,
     TronFeature,
     refuse_treasury_calls,
     register_tron_calls,
@@ -40,6 +40,7 @@ from node.daemon.features.payout_features import (
 from node.daemon.features.session_features import DeletionFeature, ReplicaDiskFeature, ReplicaFeature, SessionFeature
 from node.daemon.inspection_api import InspectionFeature
 from node.daemon.status_api import StatusApi
+from node.daemon.waiting_api import WaitingApi
 from node.joining.sync.install import install_fetched
 from node.net.addresses import AddressBook
 from node.net.host import TABLES, load
@@ -93,7 +94,10 @@ class Daemon(DaemonContext):
         presence = PresenceFeature(self)
         self.inspection = InspectionFeature(self, presence.always_on)
         self._features += [presence, self.inspection]
-        self._features.append(RevisionFeature(self))
+        revisions = RevisionFeature(self)
+        self._features.append(revisions)
+        if self.chain is not None and self.anchoring is not None:
+            WaitingApi(self, self.chain, self.anchoring.outbox, lambda: revisions.fetched_terms)
         if onion is not None:
             self._features.append(OnionFeature(self, onion))
         deletion = DeletionFeature(self)
@@ -123,10 +127,10 @@ class Daemon(DaemonContext):
         register_tron_calls(self, None if tron is None else tron.outbox)
         if tron is not None:
             self._features.append(tron)
-            if (payouts := payouts_of(self.terms)) is not None:
-                self._features.append(DuePayoutsFeature(self, payouts, chain.payrolls, tron, requests.book))
-                if self.tron is not None:
-                    self._features.append(PayoutFeature(self, payouts, chain.payrolls, tron, requests.book))
+        if (payouts := payouts_of(self.terms)) is not None:
+            self._features.append(TreasuryWatchFeature(self, payouts, chain.payrolls, tron, requests.book))
+            if tron is not None and self.tron is not None:
+                self._features.append(PayoutFeature(self, payouts, chain.payrolls, tron, requests.book))
         if self.tron is None:
             refuse_treasury_calls(self.control)
         self._features.append(AnchoringFeature(self, self.chain, self.anchoring))

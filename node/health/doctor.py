@@ -26,6 +26,8 @@ from node.health.finality import adoption_findings, finality_findings, name_memb
 from node.health.growth import growth_findings
 from node.health.isolation import ISOLATED, reaches_no_member, with_dial_errors
 from node.health.status import pending_settings_notice, restart_notice
+from node.health.waiting.calls import finding_of
+from node.health.waiting.listing import waiting_list
 from node.home.data_directory import Home
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
 from node.network_spec.membership import read_next_network
@@ -111,6 +113,8 @@ def check_daemon(home: Home) -> Iterator[Finding]:
     else:
         yield from status_findings(status, is_isolated=reaches_no_member(home, status))
         yield from adoption_findings(home, status)
+        waiting = waiting_list(home, has_daemon=False)["waiting"]
+        yield from (finding_of(item) for item in waiting if item["code"].startswith("signers."))
         if notice := restart_notice(status):
             yield Finding("daemon.outdated", notice)
         if notice := pending_settings_notice(home):

@@ -40,12 +40,12 @@ from node.health.isolation import reaches_no_member
 from node.health.metrics import protection_figures
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
+from node.health.waiting.calls import finding_of
 from node.home.data_directory import Home
 from node.network_spec.credit_limit import is_unexpected_donation
 from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
-from node.payouts.payrolls.due_file import describe_due
 from node.runtime.log import EventLog
 from node.sessions import summaries
 from node.sessions.read_home import open_for_reading
@@ -259,23 +259,7 @@ def _measurements(status: NodeStatus) -> dict[str, int]:
 
 def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Home) -> Iterator[Finding]:
     """Yield the problems in a daemon's status, including those that only matter if they last."""
-    if due := [describe_due(period) for period in status["payouts_due"] if not period["on_hold"]]:
-        yield Finding("payouts.due", f"payout {'; '.join(due)}")
-    if status["payouts_unsigned"]:
-        remedy = "run `lucid-node payout sign` to review and sign them"
-        yield Finding(
-            "payouts.unsigned",
-            f"the payouts of {format_count(len(status['payouts_unsigned']), 'payout period')} are waiting for "
-            "signatures: "
-            f"{remedy}",
-        )
-    if status["payouts_unattested"]:
-        remedy = "run `lucid-node payout attest --approved FILE` with the recipients who passed the KYC check"
-        yield Finding(
-            "payouts.unattested",
-            f"the payouts of {format_count(len(status['payouts_unattested']), 'payout period')} are waiting for "
-            f"attestation: {remedy}",
-        )
+    yield from map(finding_of, status["waiting"])
     if not status["running"]:
         if status["network"]:
             yield Finding("node.absent", status["reason"])

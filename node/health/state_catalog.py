@@ -8,6 +8,7 @@ from node.accounts.account_names import ACCOUNT_OWNERS
 from node.admin_log.files import PERMANENT_LOG
 from node.alerts import ALERT
 from node.alerts.desktop import SHOWN_ALERTS
+from node.alerts.passed_files import PASSED_FILE
 from node.alerts.state import HEALTH_STATE
 from node.backup.checks.read_back import READ_TIMES
 from node.backup.checks.results import LAST_CHECK
@@ -33,6 +34,7 @@ from node.payouts.batches.inbox import LOST_SIGNED_BATCHES, RECEIVED_BATCH, SIGN
 from node.payouts.batches.send_problems import SEND_PROBLEM
 from node.payouts.books.cashbook import CASHBOOK_PAGE
 from node.payouts.books.received import PAYMENTS_SEEN
+from node.payouts.multisig.treasury_view import STORED_VIEW
 from node.payouts.payrolls.due_file import DUE_PERIODS
 from node.payouts.payrolls.payroll_replacement import PAYROLL, TAKEN_PAYROLL
 from node.payouts.stages.stage_change import APPLIED_STAGES, LOST_APPLIED_STAGES
@@ -92,6 +94,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     OFFLOAD_POSITION,
     ONION_KEYS,
     ONION_SEED,
+    PASSED_FILE,
     PAYMENTS_SEEN,
     PAYROLL,
     PEER_NAME,
@@ -106,6 +109,7 @@ STATE_FILES: Final[tuple[StateFile[object], ...]] = (
     SHOWN_ALERTS,
     SIGNED_BATCH,
     STORE_MOVE,
+    STORED_VIEW,
     TAKEN_PAYROLL,
     TIER_INSTANCE,
     TIER_MARKER,

@@ -38,6 +38,8 @@ from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.health.upkeep_catalog import UPKEEP
+from node.health.waiting.calls import WaitingList
+from node.health.waiting.listing import waiting_list
 from node.home.data_directory import Home
 from node.home.trial_restore import UNTIL_REPLACED
 from node.network_spec.membership import joined_network, ledger_mode_of
@@ -163,7 +165,7 @@ class StoredStatus(_StoreStatus, _LedgerStatus, _WaitingPayouts, ProtectionStatu
     alerts: list[str]
 
 
-class RunningStatus(DaemonStatus, StoredStatus):
+class RunningStatus(DaemonStatus, StoredStatus, WaitingList):
     """The status of a node whose daemon responded."""
 
     running: Literal[True]
@@ -181,7 +183,7 @@ class _DiskStatus(_Counts, DiskSpace):
     sessions_missing: int
 
 
-class StoppedStatus(_DiskStatus, StoredStatus):
+class StoppedStatus(_DiskStatus, StoredStatus, WaitingList):
     """The status of a node whose daemon is absent, starting, busy or frozen."""
 
     running: Literal[False]
@@ -216,9 +218,11 @@ def status_of(home: Home, backups: KnownBackups | None = None) -> NodeStatus:
             "reason": _INSTALLING if state == "starting" and os.path.exists(home.accepted_checkpoint) else str(error),
             **_on_disk(home),
             **stored_status(home, backups),
+            **waiting_list(home, has_daemon=False),
         }
         return stopped
-    running: RunningStatus = {"running": True, **reported, **stored_status(home, backups)}
+    waiting = waiting_list(home, has_daemon=bool(reported["network"]))
+    running: RunningStatus = {"running": True, **reported, **stored_status(home, backups), **waiting}
     return running
 
 

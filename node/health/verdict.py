@@ -26,6 +26,8 @@ from node.health.isolation import reaches_no_member
 from node.health.status import NodeStatus
 from node.health.upkeep import HEALTH
 from node.health.upkeep_catalog import UPKEEP
+from node.health.waiting.calls import WaitingCode
+from node.health.waiting.listing import waiting_list
 from node.home import data_directory
 from node.home.data_directory import Home
 from node.sessions.protection import KnownBackups, ProtectionTotals, without_second_copy
@@ -44,6 +46,7 @@ _CHECKED_EACH_TIME: Final = (
     *("backup.", "drill.", "lease.", "retention.", "sessions.", "store.", "upkeep.", "work.", "replicas.disk"),
     *("clock.off", "finality.", "identity.", "node.", "peers.", "tor.", "traffic.", "witness."),
     *("chain.behind", "chain.stuck", "replicas.refused", "replicas.unrepaired"),
+    *WaitingCode,
 )
 """The beginnings of the codes that are never taken from the last health check, because they may be solved by now."""
 _CRITICAL: Final = frozenset(code for rule in RULES if rule.severity is Severity.CRITICAL for code in rule.codes)
@@ -298,9 +301,12 @@ def _on_lag(lag: Finding, daemon: DaemonStatus, words: Language) -> NodeVerdict:
     return NodeVerdict("idle", lag.code, sentence, words.gettext("Keep Lucid running."), "/network", lag.mend)
 
 
-def _on_leaving(daemon: DaemonStatus, words: Language) -> NodeVerdict:
+def _on_leaving(home: Home, daemon: DaemonStatus, words: Language) -> NodeVerdict:
     waits = daemon.get("departure_waits")
     if waits == []:
+        if any(item["code"] == WaitingCode.KEY_IN_USE for item in waiting_list(home, has_daemon=False)["waiting"]):
+            sentence = words.gettext("This node has left the network, but money or a role still depends on its key.")
+            return NodeVerdict("problem", "leaving", sentence, words.gettext("Do not erase it yet."))
         return NodeVerdict("idle", "leaving", words.gettext("This node has left the network. You can switch it off."))
     if obstacle := next((wait for wait in waits or () if wait["needs_action"]), None):
         sentence = words.gettext("This node cannot finish leaving the network. Do not switch it off.")
@@ -311,7 +317,7 @@ def _on_leaving(daemon: DaemonStatus, words: Language) -> NodeVerdict:
 def _on_storage(home: Home, daemon: DaemonStatus, words: Language) -> NodeVerdict:
     """Return the verdict of a running volunteer's node that has no known problem."""
     if daemon.get("leaving"):
-        return _on_leaving(daemon, words)
+        return _on_leaving(home, daemon, words)
     if daemon.get("excluded"):
         sentence = words.gettext("The voters have excluded this node from storage.")
         return NodeVerdict("problem", "excluded", sentence, words.gettext("Ask them to end the exclusion."), "/network")

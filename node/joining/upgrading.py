@@ -17,6 +17,7 @@ from consensus.ids import NodeId
 from consensus.params import RULES_3
 from consensus.replicas.terms import StorageTerms
 from consensus.signing import KeyPair
+from node.alerts.passed_files import UPGRADE, PassedFile, note_passed
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.files.output_files import output
@@ -121,6 +122,13 @@ def apply_upgrade(home: Home, plan: UpgradePlan, out: str | Path | None = None) 
         file.write(plan.file.text.encode())
     if not plan.missing:
         install_revision(home, plan.file, str(path))
+    else:
+        terms, now = plan.terms, wall_ms()
+        dates = [era_start(terms, era) for _, era in {*terms.adoptions} - {*plan.held.adoptions}]
+        # A proposal without a date does not expire, but the reminder ends after the usual notice.
+        expires = min(dates, default=era_start(terms, calendar_of(terms).era(now) + NOTICE_ERAS))
+        passed = PassedFile(file=str(path), group="network", signers=[], missing=[], noted=now, expires=expires)
+        note_passed(home, UPGRADE, passed)
     return path
 
 

@@ -15,6 +15,7 @@ from node.control.client import DaemonStartingError, NoDaemonError, ask
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, explain_os_errors
 from node.files.failures import load_failures
 from node.health.finality import is_waiting
+from node.health.key_stakes import describe_stakes, key_stakes
 from node.health.voter_changes import describe_handover
 from node.home.data_directory import Home
 from node.home.replica_location import load_location
@@ -100,7 +101,9 @@ def plan_move(home: Home, request: MoveRequest) -> MovePlan:
     departure = None
     with suppress(NoDaemonError):
         departure = ask(home.path, LEAVE)
-    changes = (*_describe_departure(old, departure), *arrival)
+    if stakes := describe_stakes(key_stakes(home)):
+        stakes.insert(0, "The node keeps its keys, but can do the following only before it moves.")
+    changes = (*_describe_departure(old, departure), *stakes, *arrival)
     return MovePlan(old, changes, tuple(_obstacles(home, departure)), _count_missing(home))
 
 

@@ -125,6 +125,7 @@ class MemberRow(TypedDict):
     storage_endorsers: NotRequired[Annotated[list[Hex], "The voters whose undecided endorsement asks to change that."]]
     no_vote: NotRequired[Annotated[bool, "Whether it is admitted without a vote. `admitted` is then false."]]
     admit_no_vote: NotRequired[Annotated[list[Hex], "The voters whose undecided endorsement asks for that."]]
+    lapses: NotRequired[Annotated[Time | None, "When the oldest undecided endorsement about it expires."]]
     leaving: NotRequired[Annotated[bool, "Whether it has announced that it is leaving the network."]]
     offers_space: NotRequired[Annotated[bool | None, "Whether it offers disk space to others; null if unknown."]]
     uptime: NotRequired[

@@ -11,6 +11,7 @@ from node.chain.voting import governance_calls as governance
 from node.control import settings_calls as settings
 from node.control.declaration import DaemonCall
 from node.health import calls as health
+from node.health.waiting.calls import WAITING
 from node.jobs import calls as jobs
 from node.network_spec import calls as network
 from node.network_spec import inspection_calls as inspection
@@ -18,6 +19,7 @@ from node.payouts import calls as payouts
 from node.payouts.address_requests import request_calls as payout_requests
 from node.payouts.books import books_calls as books
 from node.payouts.multisig import order_calls as treasury_orders
+from node.payouts.multisig.treasury_view import TREASURY_VIEW
 from node.payouts.stages import stage_calls as stages
 from node.search import calls as search
 from node.sessions import calls as sessions
@@ -31,7 +33,7 @@ def _declared_in(module: ModuleType) -> tuple[DaemonCall[Any, Any], ...]:
 
 
 BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
-    "Status": _declared_in(health),
+    "Status": (*_declared_in(health), WAITING),
     "Sessions": _declared_in(sessions),
     "Search": _declared_in(search),
     "Shared desktops": _declared_in(sharing),
@@ -49,6 +51,6 @@ BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
     "Payout requests": _declared_in(payout_requests),
     "Bookkeeping": _declared_in(books),
     "Payout stages": _declared_in(stages),
-    "Treasury orders": _declared_in(treasury_orders),
+    "Treasury orders": (*_declared_in(treasury_orders), TREASURY_VIEW),
 }
 CALLS: Final[Mapping[str, DaemonCall[Any, Any]]] = {call.name: call for calls in BY_FEATURE.values() for call in calls}

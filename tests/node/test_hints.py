@@ -63,13 +63,20 @@ PLAIN_VALUES: Final = {
     },
     "Lucid's own words": {
         *("version('lucid-node')", "NAME.removesuffix('.service')", "self.prog", "mode.name.lower()", "right", "verb"),
-        *("cloud_init: unpack", "share_terminal: line", "keys: command"),
+        *("cloud_init: unpack", "share_terminal: line", "keys: command", "signing: group"),
     },
     "addresses and codes without special characters": {
         *("_tron(account)", "left['router']", "one['address']", "pool['code']", "results['next']", "onion: address"),
-        *("guest_text: text", "invite: link", "overview: key"),
+        *(
+            "guest_text: text",
+            "invite: link",
+            "overview: key",
+            "governance: name",
+            "network: name",
+            "network: row['node'][:ID_DIGITS]",
+        ),
     },
-    "quoted where it is built": {"payout_kyc: command"},
+    "quoted where it is built": {"payout_kyc: command", "key_stakes: options", "treasury: sign"},
     "package names": {"install_command(packages(missing))", "install_command('tpm2-tools')", "languages: command"},
     "account names, which have no special characters": {"accounts: name", "accounts: account"},
 }

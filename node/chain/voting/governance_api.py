@@ -81,6 +81,9 @@ class GovernanceApi:
         self._chain = chain
         self._outbox = outbox
         self._now = now
+        self._searched = range(0)
+        self._final_open = list[Proposal]()
+        """The proposals in the `_searched` blocks, which are final, that were open at the last call."""
 
     def register(self, control: ControlServer) -> None:
         control.register(governance_calls.GOVERNANCE, self._overview)
@@ -94,7 +97,6 @@ class GovernanceApi:
         periods = await periods_of(executor, head)
         rows = await self._parameters()
         listed = await self._proposals(height, sum(periods))
-        counts = await tallies(executor, head, listed, account)
         eligible, may_vote = await voters(executor, head, height, account)
         overview: governance_calls.GovernanceOverview = {
             "block": height,
@@ -103,19 +105,37 @@ class GovernanceApi:
             "may_vote": may_vote,
             "parameters": rows,
             "signers": [signer.hex() for signer in await signers_of(executor, head)],
-            "proposals": [
-                self._format_proposal(
-                    proposal,
-                    count,
-                    await voters(executor, head, proposal.snapshot, account),
-                    _Outlook(height, periods, rows),
-                )
-                for proposal, count in zip(listed, counts, strict=True)
-            ],
+            "proposals": await self._format_proposals(head, listed, _Outlook(height, periods, rows)),
         }
         if (oldest := await executor.oldest_block()) > max(0, height - sum(periods)):
             overview["begins_block"] = oldest
         return overview
+
+    async def open_proposals(self) -> list[governance_calls.ProposalRow]:
+        """Return the proposals that can still take effect. `status` asks often, so final blocks are searched once."""
+        executor = self._chain.executor
+        head, height, final = self._chain.head, self._chain.head_number, self._chain.final_number
+        periods, oldest = await periods_of(executor, head), await executor.oldest_block()
+        first = max(oldest, height - sum(periods))
+        earlier, start = (self._final_open, self._searched.stop) if first in self._searched else ([], first)
+        listed = [*earlier, *(await proposals(self._chain, height, height - start) if start <= height else ())]
+        listed = [proposal for proposal in listed if proposal.snapshot + sum(periods) >= height]
+        if final >= start:  # a proposal's snapshot is the block before its own
+            self._searched = range(first, final + 1)
+            self._final_open = [proposal for proposal in listed if proposal.snapshot < final]
+        if not listed:
+            return []
+        rows = await self._format_proposals(head, listed, _Outlook(height, periods, await self._parameters()))
+        return [row for row in rows if row["until"] is not None]
+
+    async def _format_proposals(
+        self, head: Digest, listed: Sequence[Proposal], outlook: _Outlook
+    ) -> list[governance_calls.ProposalRow]:
+        executor, account = self._chain.executor, self._outbox.address
+        return [
+            self._format_proposal(proposal, count, await voters(executor, head, proposal.snapshot, account), outlook)
+            for proposal, count in zip(listed, await tallies(executor, head, listed, account), strict=True)
+        ]
 
     async def _parameters(self) -> list[governance_calls.GovernedParameter]:
         executor, participant = self._chain.executor, self._chain.participant

@@ -30,18 +30,19 @@ from node.health.status import (
     status_of,
 )
 from node.health.verdict import NodeVerdict, status_verdict
+from node.health.waiting.calls import WaitingCode, describe_step
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import FinalityStatus
 from node.network_spec.credit_limit import describe_uncredited
 from node.network_spec.stage_revisions import describe_spans
-from node.payouts.payrolls.due_file import describe_all_due
+from node.payouts.multisig.treasury_view import read_view
 from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.keys.missing_keys import KEYS_MISSING
 from node.sessions.protection import LEVELS, KnownBackups, Protection, describe_protection, describe_totals
 from node.sessions.storage.own_lease import describe_own_lease
 from node.store.compaction import should_compact
-from node.text.amounts import format_coins
+from node.text.amounts import format_amount, format_coins
 from node.text.console import Console, format_count, format_local_time, size
 from node.volunteering.explanations import describe_handover, describe_refusals, describe_stalled_repairs
 
@@ -69,6 +70,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
         lines = [*_running_lines(home, status, backups)]
     if status["running"] and (pending := pending_settings_notice(home)):
         lines.append(f"settings   {pending}")
+    lines += _waiting_lines(status)
     if args.verbose:
         lines += ["", *_detail_lines(home, status)]
     verdict = status_verdict(home, status)
@@ -121,7 +123,7 @@ def _running_lines(home: Home, status: RunningStatus, backups: KnownBackups) -> 
     yield from _replica_lines(status)
     if summary.checks:
         yield f"checks     {summary.checks}"
-    yield from _labelled("earnings", _earnings_lines(status))
+    yield from _labelled("earnings", _earnings_lines(home, status))
     yield from _sessions(status, backups)
     yield from _outdated_holders(status)
     if "traffic" in status and status["traffic"]["limit"]:
@@ -157,10 +159,17 @@ def _voter_notes(finality: FinalityStatus, *, is_isolated: bool) -> list[str]:
     return [note for note in notes if note != describe_tolerance(finality["voters"])]
 
 
-def _earnings_lines(status: RunningStatus) -> Iterator[str]:
+def _earnings_lines(home: Home, status: RunningStatus) -> Iterator[str]:
     account = status.get("account")
     balance = "" if account is None else f"{format_coins(account['lucid'], 2)} LUCID in this node's account; "
     yield balance + LEDGER[status["ledger"]]
+    if (view := read_view(home)) and (tron := view["tron"]):
+        due, usdt = sum(own["due"] or 0 for own in tron["own"]), sum(own["usdt"] for own in tron["own"])
+        if due or usdt:
+            yield (
+                f"{format_amount(due)} USDT are due to you and {format_amount(usdt)} are in this node's TRON account, "
+                f"as of {format_local_time(tron['checked'])}: `lucid-node earnings` shows details"
+            )
     yield from describe_spans(status["ledgers"])
 
 
@@ -329,7 +338,11 @@ def _replica_lines(status: NodeStatus) -> Iterator[str]:
 
 
 def _departure_lines(status: RunningStatus) -> Iterator[str]:
-    if status.get("departure_waits") == []:
+    if status.get("departure_waits") == [] and any(
+        item["code"] == WaitingCode.KEY_IN_USE for item in status["waiting"]
+    ):
+        yield "this node has handed everything over, but keep its key until nothing depends on it (see below)"
+    elif status.get("departure_waits") == []:
         yield "this node has handed everything over, and can be switched off"
     else:
         yield "this node is leaving: keep it running; `lucid-node leave --stay` cancels"
@@ -453,14 +466,14 @@ def _attention_lines(status: NodeStatus) -> Iterator[str]:
             f"retention  {format_count(status['retention_due'], 'session')} will be deleted within a day: "
             "`lucid-node doctor` says which, and `lucid-node hold SESSION` keeps one"
         )
-    for due in describe_all_due(status["payouts_due"]):
-        yield f"payouts    {due}"
-    for stopped in status["payout_problems"]:
-        yield f"payouts    period {stopped['month']}: {stopped['problem']}"
-    for period in status["payouts_unattested"]:
-        yield f"payouts    period {period} is waiting for KYC attestation: `lucid-node payout attest --approved FILE`"
-    for period in status["payouts_unsigned"]:
-        yield f"payouts    period {period} is waiting for a signature: review and sign with `lucid-node payout sign`"
+
+
+def _waiting_lines(status: NodeStatus) -> Iterator[str]:
+    for item in status["waiting"]:
+        yield f"{'to do' if item['command'] else 'waiting':<11}{item['message']}"
+        if step := describe_step(item):
+            yield f"{'':<11}{step}"
+    yield from _labelled("waiting", status["waiting_unknown"])
 
 
 def define_status(parser: CommandParser) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from consensus.ids import Address
+from node.accounts.account_names import account_names, format_account, member_names
 from node.chain.voting.governance_calls import (
     GOVERN,
     GOVERNANCE,
@@ -54,7 +55,7 @@ def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
     del args
     home.check()
     overview = ask(home.path, GOVERNANCE)
-    for line in _format_overview(overview):
+    for line in _format_overview(overview, account_names(home)):
         console.say(line)
     console.result(overview)
     return DONE
@@ -65,7 +66,7 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
     proposal = GovernArguments(do="propose", description=args.why)
     match " ".join(args.change).replace("=", " ").replace(",", " ").split():
         case ["signers", *accounts] if len(accounts) == 3:
-            proposal["signers"] = signers = [*map(_account, accounts)]
+            proposal["signers"] = signers = [_account(text, home) for text in accounts]
             _check_signers(signers, home)
             remark = _TREASURY
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
@@ -86,8 +87,14 @@ def _check_signers(accounts: list[str], home: Home) -> None:
         refuse_key(signer, recipient_problem(signer, known))
 
 
-def _account(text: str) -> str:
+def _account(text: str, home: Home) -> str:
     """Parse an account address in TRON or Ethereum format. Both chains use the same keys."""
+    if named := [one for one, name in member_names(home).items() if name.casefold() == text.casefold()]:
+        # A registration does not prove that a node has its account's key, so a name cannot stand for one.
+        raise UsageError(
+            f"{text} is a member's name, and a signer is an account: its node has registered "
+            f"{format_account(named[-1], {})}; use that once they have confirmed it with `lucid-node wallet keys`"
+        )
     try:
         return parse(text).hex() if text.startswith("T") else account(text)
     except argparse.ArgumentTypeError as error:
@@ -119,7 +126,7 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
         else:
             console.say(
                 f"{_ACTIONS[action['do']]} proposal {update['proposal'][:8]} costs at most "
-                f"{format_coins(update['takes'])} coins, paid by this node's account 0x{update['account']}."
+                f"{format_coins(update['takes'])} coins, paid by this node's account {_name(update['account'], {})}."
             )
             if update.get("problem"):
                 console.warn(f"warning: this proposal will have no effect: {update['problem']}")
@@ -133,12 +140,12 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
     return DONE
 
 
-def _format_overview(overview: GovernanceOverview) -> Iterator[str]:
+def _format_overview(overview: GovernanceOverview, names: Mapping[Address, str]) -> Iterator[str]:
     may = "this node's account is eligible" if overview["may_vote"] else "this node's account is not eligible yet"
-    yield f"Accounts that may propose and vote: {overview['eligible']}; {may} (0x{overview['account']})."
+    yield f"Accounts that may propose and vote: {overview['eligible']}; {may} ({_name(overview['account'], {})})."
     yield ""
     for proposal in overview["proposals"]:
-        yield from _proposal(proposal, {row["name"]: row["in_force"] for row in overview["parameters"]})
+        yield from _proposal(proposal, {row["name"]: row["in_force"] for row in overview["parameters"]}, names)
     if begins := overview.get("begins_block"):
         yield f"This node's chain starts at block {begins}: earlier proposals are not listed."
     elif not overview["proposals"]:
@@ -147,10 +154,16 @@ def _format_overview(overview: GovernanceOverview) -> Iterator[str]:
     yield from _format_parameters(overview["parameters"])
     yield ""
     signers = (
-        ", ".join([f"0x{signer}" for signer in overview["signers"]])
+        ", ".join([_name(signer, names) for signer in overview["signers"]])
         or "those in the network file, because no vote has replaced them"
     )
-    yield f"Payout signers (2-of-3 multisig): {signers}."
+    yield f"Elected payout signers (2-of-3 multisig): {signers}."
+    if overview["signers"]:
+        yield "`lucid-node wallet signers` shows whether the treasury on TRON follows that vote."
+
+
+def _name(account: str, names: Mapping[Address, str]) -> str:
+    return format_account(Address(bytes.fromhex(account.removeprefix("0x"))), names)
 
 
 def _format_parameters(rows: Sequence[GovernedParameter]) -> Iterator[str]:
@@ -171,10 +184,10 @@ def _format_parameters(rows: Sequence[GovernedParameter]) -> Iterator[str]:
         yield f"A vote cannot change {', '.join(names)}: {reason}."
 
 
-def _proposal(one: ProposalRow, values: Mapping[str, int | None]) -> Iterator[str]:
+def _proposal(one: ProposalRow, values: Mapping[str, int | None], names: Mapping[Address, str]) -> Iterator[str]:
     change = one["change"]
     if "signers" in change:
-        what = f"change the payout signers to {', '.join(change['signers'])}"
+        what = f"change the payout signers to {', '.join(_name(signer, names) for signer in change['signers'])}"
     else:
         name = change["parameter"]
         before = "" if values.get(name) is None or one["state"] == "executed" else f" from {values[name]}"
@@ -182,7 +195,7 @@ def _proposal(one: ProposalRow, values: Mapping[str, int | None]) -> Iterator[st
     yield f"{one['proposal'][:8]}  {what}"
     if one["description"]:
         yield f"          “{' '.join(one['description'].split())}”"
-    yield f"          by 0x{one['proposer']}"
+    yield f"          by {_name(one['proposer'], names)}"
     yield f"          {_state(one)}"
     if one["problem"] is not None:
         yield f"          without effect: {one['problem']}"
@@ -193,13 +206,14 @@ def _proposal(one: ProposalRow, values: Mapping[str, int | None]) -> Iterator[st
 
 def _state(one: ProposalRow) -> str:
     until = "" if one["until"] is None else f"block {one['until_block']}, {format_time(one['until'])} at the earliest"
+    name = one["proposal"][:8]
     match one["state"]:
         case "active":
             return f"voting is open until {until}; currently {'passing' if one['carries'] else 'not passing'}"
         case "locked":
             return f"passed; it can be executed after {until}"
         case "ready":
-            return f"passed; anyone can execute it until {until}"
+            return f"passed; anyone can execute it until {until}: `lucid-node governance execute {name}`"
         case state:
             return str(state)
 

@@ -4,6 +4,7 @@ import argparse
 import re
 from collections.abc import Iterator
 
+from node.commands.money.key_stakes import print_key_stakes
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO
 from node.health.departure import waits_of
@@ -26,16 +27,18 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
     for line in _at_stake(result):
         console.say(line)
+    stakes = print_key_stakes(home, console)
     shown: dict[str, str] = {}
     if not args.no_wait and not result["done"] and not is_refused(result.get("vote")):
         console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
         result = _wait_with_progress(result, home, console, shown)
+        stakes = print_key_stakes(home, console, stakes)  # the wait can take days
     elif not result["done"] and not is_refused(result.get("vote")):
         console.say("This node is now leaving, and continues in the background: keep it running.")
         console.say("`lucid-node leave` shows when it can be switched off, and `lucid-node leave --stay` cancels.")
-    for line in _verdict(result, home, shown):
+    for line in _verdict(result, home, shown, is_key_needed=any(stake["is_at_risk"] for stake in stakes)):
         console.say(line)
-    console.result(result)
+    console.result({**result, "key_stakes": stakes})
     return DONE if result["done"] else NO
 
 
@@ -105,9 +108,12 @@ def _refer_back(message: str) -> str:
     return f"{re.split('[,:] ', message)[0]} (see above)"
 
 
-def _verdict(result: LeaveResult, home: Home, shown: dict[str, str]) -> Iterator[str]:
+def _verdict(result: LeaveResult, home: Home, shown: dict[str, str], *, is_key_needed: bool) -> Iterator[str]:
     if not result["leaving"]:
         yield "This node stays in the network: leaving was cancelled in the meantime."
+    elif result["done"] and is_key_needed:
+        yield "The node no longer stores anything for others, but do not erase it: its key is still needed (see above)."
+        yield "Keep it running for those steps. `lucid-node status` lists the ones that remain."
     elif result["done"]:
         yield "The node no longer stores anything for others: it can be switched off now."
     else:
@@ -121,7 +127,8 @@ def _verdict(result: LeaveResult, home: Home, shown: dict[str, str]) -> Iterator
         if (terms := joined_network(home)) is not None:
             yield describe_absence(terms)
         yield "To restore your recordings from the network elsewhere, you need `lucid-node keys export --out FILE`."
-        yield "`lucid-node service uninstall` removes the service, and `./lucid uninstall` removes the program."
+        if not is_key_needed:
+            yield "`lucid-node service uninstall` removes the service, and `./lucid uninstall` removes the program."
 
 
 def define_leave(parser: CommandParser) -> None:
@@ -130,6 +137,7 @@ def define_leave(parser: CommandParser) -> None:
         logged(leave),
         "Hands this node's vote and the replicas that it stores over to other nodes, "
         "and waits until it is safe to switch the node off. If that cannot finish, it says why and exits with 1.",
+        "It also names the money and the roles that depend on this node's key. They do not change the exit code.",
         examples=["lucid-node leave", "lucid-node leave --no-wait"],
     )
     parser.add_argument(

@@ -7,6 +7,7 @@ from node.appliance import firewall, service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME, unit
 from node.commands.installation import completion
+from node.commands.money.key_stakes import print_key_stakes
 from node.commands.options import CommandParser, logged, not_logged
 from node.exits import DONE, NO, CommandError, UnavailableError
 from node.home.data_directory import Home
@@ -71,6 +72,7 @@ def uninstall(_args: argparse.Namespace, home: Home, console: Console) -> int:
     with suppress(CommandError):  # a damaged network file must not fail the removal
         if there and (terms := joined_network(Home(kept))) is not None:
             console.say(describe_absence(terms))
+            print_key_stakes(Home(kept), console)
     if (versions := Versions.ours()).running:
         console.say(
             f"The versions installed by automatic updates remain in {versions.path}: "

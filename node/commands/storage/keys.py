@@ -11,6 +11,7 @@ from consensus.ids import NodeId
 from node.appliance import recovery
 from node.backup.passphrase import replace_passphrase
 from node.commands.backups.reminders import describe_login_start
+from node.commands.money.key_stakes import print_key_stakes
 from node.commands.options import CommandParser, logged, not_logged
 from node.control.client import answers
 from node.exits import DONE, NO, CommandError, ErrorId, UnavailableError, UsageError
@@ -166,6 +167,8 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a master key for future recordings, or with --account replace the account key."""
 
     def ask_passphrase() -> bytes | None:
+        if args.account and print_key_stakes(home, console, with_identity=False):
+            console.say("None of that moves to the new account. The vault keeps the former key for those steps.")
         return passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
 
     secrets = rotate_stopped_node(home, ask_passphrase, account=args.account, force=args.force)

@@ -33,7 +33,7 @@ from node.network_spec.calls import (
     VoteHandover,
 )
 from node.network_spec.membership import load
-from node.network_spec.network_file import combine, newer, open_terms, with_amendment, write_file
+from node.network_spec.network_file import NetworkTerms, combine, newer, open_terms, with_amendment, write_file
 from node.network_spec.stage_revisions import check_keeps_stages
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.overlay.replicas.always_on import always_on_members
@@ -188,6 +188,8 @@ class RevisionFeature:
     def __init__(self, context: DaemonContext) -> None:
         self._context = context
         self._newest: Signed | None = None
+        self.fetched_terms: NetworkTerms | None = None
+        """The terms of the newest file that members have sent."""
         self._asking = trio.Lock()  # a peer serves one request at a time
         context.control.register(NEWER_NETWORK, self._report)
 
@@ -244,7 +246,7 @@ class RevisionFeature:
         check_keeps_stages(held, terms, "the peer's file")
         check_storage(held, terms, "the peer's file")
         if terms != known:
-            self._newest = signed
+            self._newest, self.fetched_terms = signed, terms
             context.newer_terms_peer = peer if terms.storage_terms != held.storage_terms else None
 
 

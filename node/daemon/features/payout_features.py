@@ -7,6 +7,7 @@ from typing import Any, Final, NoReturn
 import trio
 
 from consensus.ids import Address, NodeId
+from node.accounts.account_names import account_names
 from node.chain.follower import Chain
 from node.chain.voting.governance import signers_of
 from node.control.client import ask
@@ -34,7 +35,9 @@ from node.payouts.multisig import order_calls
 from node.payouts.multisig.order_api import TreasuryOrderApi
 from node.payouts.multisig.order_plans import OrderPlanner
 from node.payouts.multisig.router_keys import RouterKeyTracker
+from node.payouts.multisig.treasury import accepted_signers
 from node.payouts.multisig.treasury_api import TreasuryApi
+from node.payouts.multisig.treasury_watch import TreasuryWatcher
 from node.payouts.payrolls.due_watch import DueWatcher
 from node.payouts.payrolls.period_close import PayrollCalculator
 from node.payouts.stages import stage_calls
@@ -93,18 +96,22 @@ class PayoutFeature:
         payable = StageHandover(payrolls, payouts, tron.client, context.opened.home.payrolls, context.host.clock.now)
         builder = BatchBuilder(context.network, payouts, payable, tron.client, context.host.clock.now, rules)
         checker = BatchChecker(payouts, tron.client, context.host.clock.now)
-        self._sender = PayoutSender(payouts, tron.outbox, context.opened.home.payrolls, signers, context.log, checker)
+        names = partial(account_names, context.opened.home)
+        self._sender = PayoutSender(
+            payouts, tron.outbox, context.opened.home.payrolls, signers, context.log, checker, names
+        )
         tracker = RouterKeyTracker(payouts, tron.client)
-        self._exchange = _signature_exchange(context, payouts, tracker)
-        BatchApi(context.network, builder, self._sender, signers).register(control)
+        accepted = partial(accepted_signers, tron.client, payouts.treasury, signers)
+        self._exchange = _signature_exchange(context, payouts, tracker, accepted)
+        BatchApi(context.network, builder, self._sender, accepted).register(control)
         PayoutPauseApi(payouts, tron.client, tron.outbox, keys).register(control)
         self._exchange.register(control)
         self._stages = _stage_api(context, payrolls, tron)
         self._stages.register(control)
         kyc_secret = context.opened.secrets.kyc_secret
-        SigningApi(payouts, builder, self._exchange, signers, keys, context.network, kyc_secret, tracker).register(
-            control
-        )
+        SigningApi(
+            payouts, builder, self._exchange, signers, keys, context.network, kyc_secret, tracker, tron.client
+        ).register(control)
         planner = OrderPlanner(
             context.network,
             payouts,
@@ -115,7 +122,7 @@ class PayoutFeature:
             check_routers=payable.check_routers,
             keys=keys,
         )
-        TreasuryOrderApi(payouts, planner, tron.client, tron.outbox, signers).register(control)
+        TreasuryOrderApi(payouts, planner, tron.client, tron.outbox, signers, names).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start sending batches and exchanging signatures."""
@@ -124,25 +131,34 @@ class PayoutFeature:
         tasks.keep("payout stages", self._stages.run)
 
 
-class DuePayoutsFeature:
-    """The watch over what is due. It signs nothing, so it also runs with suggested TRON nodes."""
+class TreasuryWatchFeature:
+    """The watch over what is due and who has which role. It signs nothing, so suggested TRON nodes serve it too."""
 
     def __init__(
         self,
         context: DaemonContext,
         payouts: Payouts,
         payrolls: PayrollCalculator,
-        tron: TronFeature,
+        tron: TronFeature | None,
         requests: RequestBook,
     ) -> None:
-        rules = RequestRules(requests, payouts, tron.client, context.host.clock.now)
-        timing = context.terms.genesis.timing
-        watcher = DueWatcher(payrolls, context.opened.home.inbox, rules, context.host.clock.now, context.log)
-        self._watch_due = partial(watcher.run, tron.outbox, timing.hour_slots * timing.slot_s)
+        home, now, accounts = context.opened.home, context.host.clock.now, [*context.opened.secrets.accounts]
+        self._epoch_s = context.calendar.epoch_ms / 1000
+        self._outbox = None if tron is None else tron.outbox
+        client = None if tron is None else tron.client
+        self._due = None
+        if client is not None:
+            rules = RequestRules(requests, payouts, client, now)
+            self._due = DueWatcher(payrolls, home.inbox, rules, now, context.log, accounts)
+        elected, payout_address = partial(_signers, context), partial(_payout_address, requests)
+        self._treasury = TreasuryWatcher(home, payouts, accounts, elected, payout_address, now, client, self._due)
+        self._treasury.register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start watching."""
-        tasks.keep("payouts due", self._watch_due)
+        tasks.keep("treasury", partial(self._treasury.run, self._outbox, self._epoch_s))
+        if self._due is not None and self._outbox is not None:
+            tasks.keep("payouts due", partial(self._due.run, self._outbox, self._epoch_s))
 
 
 def refuse_treasury_calls(control: ControlServer) -> None:
@@ -163,7 +179,8 @@ def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> No
     register_tron_check(context.control, None if outbox is None else context.tron, payouts)
     keys = context.opened.secrets.accounts
     TronAccountApi(context.any_tron, outbox, payouts, keys, is_suggested=context.tron is None).register(context.control)
-    TreasuryApi(payouts, context.tron, outbox, partial(_signers, context)).register(context.control)
+    names = partial(account_names, context.opened.home)
+    TreasuryApi(payouts, context.tron, outbox, partial(_signers, context), names).register(context.control)
 
 
 async def _signers(context: DaemonContext) -> Collection[Address]:
@@ -214,7 +231,12 @@ def _stage_api(context: DaemonContext, payrolls: PayrollCalculator, tron: TronFe
     return StageApi(opened.home, secrets.identity, tools, context.host.clock.now, own_call(RELOAD_NETWORK))
 
 
-def _signature_exchange(context: DaemonContext, payouts: Payouts, tracker: RouterKeyTracker) -> SignatureExchange:
+def _signature_exchange(
+    context: DaemonContext,
+    payouts: Payouts,
+    tracker: RouterKeyTracker,
+    accepted: Callable[[], Awaitable[Collection[Address]]],
+) -> SignatureExchange:
     """Create the exchange with the nodes of the signers and of the compliance key."""
     opened = context.opened
     signers = partial(_signers, context)
@@ -228,7 +250,7 @@ def _signature_exchange(context: DaemonContext, payouts: Payouts, tracker: Route
     async def participants() -> Collection[Address]:
         return {*await signers(), (await tracker.recent()).compliance}
 
-    inbox = BatchInbox(opened.home.inbox, context.network, payouts, signers, context.host.clock.now)
+    inbox = BatchInbox(opened.home.inbox, context.network, payouts, accepted, context.host.clock.now)
     partners = [NodeId(bytes.fromhex(node)) for node in opened.config.payouts_partners.split()]
     return SignatureExchange(
         context.me,

@@ -1,6 +1,7 @@
 """Closes each payout period when it ends, and follows on TRON what remains to be paid, whichever node pays."""
 
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -30,11 +31,31 @@ S_PER_PAYMENT: Final = 0.5
 """Many unpaid payments take many requests, so they are checked less often."""
 
 
+def check_interval_s(epoch_s: float) -> float:
+    """Return the usual time between two checks on TRON."""
+    return max(min(SLOWEST_S, epoch_s), FASTEST_S)
+
+
+async def wait_for_sending(outbox: TronOutbox | None, timeout_s: float) -> None:
+    """Wait until this node has sent something and knows the outcome, or for the timeout."""
+    with trio.move_on_after(timeout_s):
+        if outbox is None:
+            await trio.sleep_forever()
+        await outbox.wait_changed()
+        await outbox.wait_all([*outbox.with_prefix(())])
+
+
 class DueWatcher:
     """Keeps the due periods and the inbox up to date. It asks TRON only about periods that are not paid in full."""
 
     def __init__(
-        self, payrolls: PayrollCalculator, inbox: Path, requests: RequestRules, now: Callable[[], Millis], log: EventLog
+        self,
+        payrolls: PayrollCalculator,
+        inbox: Path,
+        requests: RequestRules,
+        now: Callable[[], Millis],
+        log: EventLog,
+        accounts: Collection[Address] = (),
     ) -> None:
         self._payrolls = payrolls
         self._inbox = inbox
@@ -44,6 +65,10 @@ class DueWatcher:
         self._settled = set[int]()
         self._paid = dict[int, set[Address]]()
         """The accounts that are known to be paid in each of the other periods."""
+        self._accounts = accounts
+        self.own_due: Counter[Address] | None = None
+        """The µUSDT that are unpaid or carried over for each of `accounts`; None until all periods are checked."""
+        self._checking = trio.Lock()
         self._problem = ""
         self._has_failed = False
 
@@ -52,10 +77,8 @@ class DueWatcher:
         due = list[DuePeriod]()
         failures = FailureStreak(self._payrolls.folder.parent, "payouts-due.check")
         while True:
-            pause_s = max(min(SLOWEST_S, epoch_s), FASTEST_S, S_PER_PAYMENT * sum(one["payments"] for one in due))
-            with trio.move_on_after(pause_s):
-                await outbox.wait_changed()
-                await outbox.wait_all([*outbox.with_prefix(())])
+            payments = sum(one["payments"] for one in due)
+            await wait_for_sending(outbox, max(check_interval_s(epoch_s), S_PER_PAYMENT * payments))
             self._has_failed = False
             try:
                 due = await self.check()
@@ -68,20 +91,44 @@ class DueWatcher:
 
     async def check(self) -> list[DuePeriod]:
         """Store and return the periods that are due. Raises CommandError."""
+        async with self._checking:
+            return await self._check()
+
+    async def _check(self) -> list[DuePeriod]:
         payrolls = self._payrolls
         try:
             await payrolls.catch_up()
         except CommandError as error:  # the earlier periods may be due all the same
             self._note(error)
-        periods = []
-        for period in sorted(set(range(payrolls.payouts.first_month, payrolls.last + 1)) - self._settled):
+        periods, own_due, last = [], Counter[Address](), payrolls.last
+        is_complete = True
+        for period in range(payrolls.payouts.first_month, last + 1):
+            if period in self._settled and period != last:
+                continue
             async with payrolls.lock:
                 payroll = await payrolls.stored(period)
-            if payroll is not None and (due := await self._due(payroll)) is not None:
+            if payroll is None:
+                is_complete = False
+                continue
+            if period not in self._settled and (due := await self._due(payroll)) is not None:
                 periods.append(due)
+            own_due += await trio.to_thread.run_sync(self._own_due, payroll, period == last)
+        self.own_due = own_due if is_complete else None
         with reporting_failure(payrolls.folder.parent, "payouts-due", "the unpaid periods cannot be saved"):
             await trio.to_thread.run_sync(self._store, periods)
         return periods
+
+    def _own_due(self, payroll: Payroll, is_last: bool) -> Counter[Address]:
+        """Return this node's unpaid amounts of a period. The next payroll includes what one carries over."""
+        minimum = payroll.fee_rule().minimum
+        return Counter(
+            {
+                row.account: row.due
+                for row in payroll.rows()
+                if row.account in self._accounts
+                if (is_last if row.due < minimum(row.account) else not self._is_paid(payroll.month, row.account))
+            }
+        )
 
     def _store(self, periods: Sequence[DuePeriod]) -> None:
         store_due(self._payrolls.folder, periods)

@@ -13,8 +13,10 @@ from node.control.client import ask
 from node.exits import CommandError
 from node.health import check_home as at_home
 from node.health.calls import STATUS
+from node.health.key_stakes import describe_stakes, view_stakes
 from node.home.data_directory import Home
 from node.jobs.start_at_login import has_service, unlock_at_login
+from node.payouts.multisig.treasury_view import read_view
 from node.sessions.devices.client import devices_to_reconnect
 from node.sessions.keys.key_calls import (
     CHANGE_PASSPHRASE,
@@ -55,6 +57,7 @@ def keys(home: Home) -> dict[str, object]:
         "services": _services(home),
         "is_remembered": is_remembered(home),
         "devices": _paired_devices(home),
+        "stakes": [] if (view := read_view(home)) is None else describe_stakes([*view_stakes(view)]),
     }
 
 

@@ -15,6 +15,7 @@ from node.health.isolation import reaches_no_member
 from node.health.network_summary import NetworkSummary, summarise_network
 from node.health.status import RunningStatus, stored_status
 from node.health.verdict import ENGLISH, Language
+from node.health.waiting.listing import waiting_list
 from node.home.data_directory import Home
 from node.joining.link import pasted_network
 from node.moving.move import join_or_move
@@ -52,7 +53,8 @@ class _NetworkView(TypedDict):
 
 def network(home: Home, words: Language = ENGLISH) -> _NetworkView:
     """Return the data of `status` and `explain`. Blocks."""
-    status: RunningStatus = {"running": True, **ask(home.path, STATUS), **stored_status(home)}
+    reported_status, waiting = ask(home.path, STATUS), waiting_list(home, has_daemon=False)
+    status: RunningStatus = {"running": True, **reported_status, **stored_status(home), **waiting}
     reported = status_findings(status, is_isolated=reaches_no_member(home, status))
     findings = [finding for finding in reported if finding.code != "replicas.refused"]  # it has its own section
     if disk_problem := status["failed_work"].get(DISK_FAILURE):

@@ -25,6 +25,7 @@ from node.health.doctor import check_daemon, machine_checks, run_checks, status_
 from node.health.isolation import reaches_no_member
 from node.health.status import StoredStatus, protection_status, status_of, stored_status
 from node.health.verdict import ENGLISH, Language, decide_verdict, is_volunteer, name_backup_work, remembered_findings
+from node.health.waiting.listing import waiting_list
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.sessions.index.lookup_client import annotations_of
@@ -134,7 +135,8 @@ def overview(home: Home, diagnoses: Diagnoses, *, is_reloaded: bool, words: Lang
         daemon, annotations, desks = None, {}, []
     else:
         daemon = reported
-        status = {"running": True, **reported, **diagnosis.stored}
+        waiting = waiting_list(home, has_daemon=bool(reported["network"]))
+        status = {"running": True, **reported, **diagnosis.stored, **waiting}
         if reported["sessions_replicated"] != diagnosis.stored["protection"]["replicated"]:
             status = {**status, **protection_status(home)}  # replication changes no file that a diagnosis watches
         of_daemon = [*status_findings(reported, is_isolated=reaches_no_member(home, reported))]

@@ -8,6 +8,8 @@ from fastapi import APIRouter
 from fastapi.responses import Response
 
 from consensus.errors import LucidError
+from consensus.ids import Address
+from node.accounts.account_names import account_names, format_account
 from node.chain.voting.governance_calls import GOVERN, GOVERNANCE, GovernArguments
 from node.control.client import ask
 from node.home.data_directory import Home
@@ -24,31 +26,40 @@ router: Final = APIRouter()
 def governance(home: Home) -> dict[str, object]:
     """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
     overview = ask(home.path, GOVERNANCE)
-    return {**overview, "values": {parameter["name"]: parameter["in_force"] for parameter in overview["parameters"]}}
+    names = account_names(home)
+    return {
+        **overview,
+        "values": {parameter["name"]: parameter["in_force"] for parameter in overview["parameters"]},
+        "who": lambda account: format_account(Address(bytes.fromhex(account.removeprefix("0x"))), names),
+    }
 
 
 class _InBlockError(LucidError):
-    """An exception ending the wait for a vote once it is in a block. It becomes final an epoch or two later."""
+    """An exception ending the wait for a transaction once it is in a block. It becomes final an epoch or two later."""
 
 
-def _vote(home: Home, proposal: str, support: str) -> None:
-    """Vote on a proposal and wait until the vote is in a block. Raises CommandError."""
+def _submit(home: Home, action: GovernArguments) -> None:
+    """Vote on a proposal or execute it, and wait until that is in a block. Raises CommandError."""
 
     def stop_when_included(data: Mapping[str, object]) -> None:
         if data["block"] is not None:
             raise _InBlockError
 
     with suppress(_InBlockError):
-        ask(
-            home.path,
-            GOVERN,
-            GovernArguments(do="vote", proposal=proposal, support=support),
-            progress=stop_when_included,
-        )
+        ask(home.path, GOVERN, action, progress=stop_when_included)
 
 
 @router.post("/governance", dependencies=[needs(Scope.OPERATE), logs("cast vote"), forms_on("/governance")])
 async def cast_vote(ask: DaemonClientDep, sent: Form) -> Response:
     """Vote on a proposal."""
-    await ask.run_in_thread(_vote, sent["proposal"], sent["support"])
+    await ask.run_in_thread(_submit, GovernArguments(do="vote", proposal=sent["proposal"], support=sent["support"]))
+    return see_other("/governance")
+
+
+@router.post(
+    "/governance/execute", dependencies=[needs(Scope.OPERATE), logs("governance execute"), forms_on("/governance")]
+)
+async def execute_proposal(ask: DaemonClientDep, sent: Form) -> Response:
+    """Execute a proposal that has passed."""
+    await ask.run_in_thread(_submit, GovernArguments(do="execute", proposal=sent["proposal"]))
     return see_other("/governance")

@@ -3,7 +3,7 @@
 import secrets
 from argparse import ArgumentTypeError
 from base64 import b64decode
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
@@ -11,7 +11,9 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from consensus.errors import LucidError
+from consensus.ids import Address
 from consensus.records import pack
+from node.accounts.account_names import account_names, format_account
 from node.control.client import ask, memory_file
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.home.data_directory import Home
@@ -19,9 +21,9 @@ from node.network_spec.calls import EXPLAIN
 from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import ledger_mode
 from node.network_spec.stage_revisions import ledger_spans
-from node.payouts.batches.batch import NEEDED, BatchFile, is_ready, net
+from node.payouts.batches.batch import BatchFile, is_ready, net
 from node.payouts.batches.batch_files import find_rivals
-from node.payouts.batches.inbox import batch_id, list_batches, newest_batches
+from node.payouts.batches.inbox import batch_id, is_paid, list_batches, newest_batches
 from node.payouts.batches.send_problems import read_problems
 from node.payouts.calls import (
     ATTEST_BATCH,
@@ -44,6 +46,10 @@ from node.payouts.calls import (
     WaitArguments,
     accepted_fee,
 )
+from node.payouts.multisig.signing import parse_accounts
+from node.payouts.multisig.signing_rule import SigningRule
+from node.payouts.multisig.treasury_view import read_view
+from node.payouts.payrolls.due_file import read_due
 from node.text.value_parsers import dollars, dollars_or_all
 from node.tron.addresses import format_address
 from node.web.accounts import Scope
@@ -54,6 +60,7 @@ from node.web.forms.refusals import field_error, invalid_field
 from node.web.pages.i18n import translatable
 from node.web.rendering import page, see_other
 from node.web.request_log import add_log_details, logs
+from pipeline.clock import wall_ms
 
 router: Final = APIRouter(prefix="/payouts")
 _ON_PAGE: Final = forms_on("/payouts")
@@ -73,9 +80,13 @@ def payouts(home: Home) -> dict[str, Any]:
         "unknown": "",
         "duties": None,
         "batches": [],
+        "treasury": None,
+        "unprepared": [],
     }
     if terms is None or paying is None:
         return values
+    names, view = account_names(home), read_view(home)
+    values["treasury"] = {"address": format_address(paying.treasury), "tron": view and view["tron"]}
     try:
         values["wallet"] = ask(home.path, TRON_ACCOUNT)
         values["duties"] = ask(home.path, PAYOUT_DUTIES)
@@ -87,25 +98,32 @@ def payouts(home: Home) -> dict[str, Any]:
     with suppress(CommandError):  # no payout period is closed yet
         values["last"] = ask(home.path, PAYROLL)["last"]
     problems = read_problems(home.payrolls)
+    files = [file for path, file, _ in newest_batches(home.inbox) if not is_paid(path)]
     values["batches"] = [
-        _describe_batch(home, file, values["duties"]) | {"problem": problems.get(file.batch.month, "")}
-        for _, file, _ in newest_batches(home.inbox)
+        _describe_batch(home, file, values["duties"], names) | {"problem": problems.get(file.batch.month, "")}
+        for file in files
     ]
+    prepared = {file.batch.month for file in files}
+    values["unprepared"] = [due for due in read_due(home.payrolls, wall_ms()) if due["period"] not in prepared]
     return values
 
 
-def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) -> dict[str, object]:
+def _describe_batch(
+    home: Home, file: BatchFile, duties: PayoutDuties, names: Mapping[Address, str]
+) -> dict[str, object]:
     """Describe a payment batch, including whether this node calculates the same payments."""
     batch = file.batch
-    signed = {approval.signer.hex() for approval in file.approvals}
     ready = [payment for payment in batch.payments if is_ready(payment)]
+    rule = SigningRule()
     trouble = ""
     sent = {}
     try:
         with memory_file(pack(file)) as fd:
-            sent = ask(home.path, REVIEW_BATCH, fd=fd)["sent"]
+            review = ask(home.path, REVIEW_BATCH, fd=fd)
+        sent, rule = review["sent"], SigningRule(elected=parse_accounts(review["signers"]))
     except CommandError as error:
         trouble = str(error)
+    counted = rule.counted(file.approvals)
     return {
         "id": batch_id(file),
         "month": batch.month,
@@ -114,11 +132,14 @@ def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) ->
         "fee": batch.fee,
         "total": sum(net(batch, payment) for payment in ready),
         "count": len(ready),
-        "payments": [{"to": format_address(payment.to), "amount": net(batch, payment)} for payment in ready[:SHOWN]],
+        "payments": [
+            {"member": names.get(payment.account, ""), "to": format_address(payment.to), "amount": net(batch, payment)}
+            for payment in ready[:SHOWN]
+        ],
         "lacking": [format_address(payment.account) for payment in batch.payments if not is_ready(payment)],
-        "signers": [format_address(approval.signer) for approval in file.approvals],
-        "is_signed": len(signed) >= NEEDED,
-        "is_mine": duties is not None and duties["account"] in signed,
+        "signers": [format_account(approval.signer, names) for approval in counted],
+        "is_signed": rule.is_met(counted),
+        "is_mine": any(approval.signer.hex() == duties["account"] for approval in counted),
         "trouble": trouble,
         "has_rival": bool(find_rivals(home, file)),
         "sent": sent,

@@ -15,6 +15,7 @@ from node.cli import main
 from node.commands.getting_started.finding_output import finding_to_json
 from node.files.failures import report_failure
 from node.health.check_home import check_failures
+from node.health.waiting.calls import WaitingCode
 from node.home.data_directory import Home
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.tor.interface import TorState
@@ -28,6 +29,7 @@ from tests.node.web.rendering import render
 
 COMPUTED = {
     # Each expression that computes a code, by its file: the codes that it yields, and whether each stops the node.
+    ("calls.py", "item['code']"): {code.value: False for code in WaitingCode},
     ("check_system.py", "code"): {"setpriv.missing": True, "library.missing": False},
     ("check_portal.py", "codes.get(type(error), 'portal.bus')"): dict.fromkeys(
         ("portal.bus", "portal.missing", "portal.backend"), False

@@ -67,6 +67,8 @@ UNREPORTED = {
     _removed("backups/copies/* payrolls/cashbook/* payrolls/received payrolls/due* payrolls/N.payroll"): (
         "fetched or calculated again when it is needed"
     ),
+    _removed("payrolls/treasury"): "written again at the daemon's next check; until then, its roles count as unknown",
+    _removed("payrolls/passed/ payrolls/passed/*"): "the same as after that file has been carried out",
     _removed("payrolls/members"): "written again from the chain; only former members are then shown without a name",
     _removed("backups/ backups/named-destinations backups/receipts/* backups/written-N drill"): (
         "the same as after a restore or an upgrade; `doctor` asks for the backup or the test that is then due"

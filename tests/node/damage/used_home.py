@@ -23,6 +23,7 @@ from node.access.devices import set_mark
 from node.access.managing.actions import DeviceRequest, add_device, turn_on
 from node.accounts.account_names import store_owners
 from node.alerts import Alert, queue_alert
+from node.alerts.passed_files import UPGRADE, PassedFile, note_passed
 from node.backup_destinations.outcomes import save_check
 from node.files.failures import report_failure
 from node.health.monitor import check_once
@@ -38,6 +39,7 @@ from node.payouts.address_requests.request_files import store_request
 from node.payouts.address_requests.request_slots import sign_address
 from node.payouts.batches.batch import BatchFile, PayrollBatch
 from node.payouts.batches.send_problems import note_problem
+from node.payouts.multisig.treasury_view import store_view
 from node.payouts.payrolls.due_file import DuePeriod, store_due
 from node.payouts.stages.stage_change import AppliedStages
 from node.runtime.entrypoint import explain
@@ -48,6 +50,7 @@ from node.sessions.storage.offload import ChunkOffloader, _Position
 from node.sessions.storage.tiers import offload_settings
 from node.sharing.reconnecting.agreements import DAY_MS, Agreements, GuestAgreement, SignedAgreement
 from node.transport.setup import onion_keys, onion_seed
+from node.tron.addresses import format_address
 from node.updates.preferences import request_update
 from node.wallet.keyring import write_sealed
 from node.wallet.passphrases import unlock
@@ -266,6 +269,16 @@ def _use_payouts(home):
     store_request(home.payout_requests, sign_address(b"k" * 32, vectors.NETWORK, 0, vectors.RICH, 1))
     note_problem(home.payrolls, 0, "the treasury has no energy")
     store_due(home.payrolls, [DuePeriod(period=0, payments=1, usdt=5, on_hold=False, checked=wall_ms())])
+    view = {
+        "treasury": format_address(vectors.RICH),
+        "accounts": [],
+        "elected": [],
+        "compliance": format_address(vectors.RICH),
+        "tron": None,
+        "problem": None,
+    }
+    store_view(home, view)
+    note_passed(home, UPGRADE, PassedFile(file="a", group="network", signers=[], missing=[], noted=0, expires=0))
     store_owners(home.payrolls, {"own": ["11" * 20], "nodes": {"22" * 20: ["33" * 32]}, "pools": {}})
 
 

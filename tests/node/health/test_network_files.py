@@ -34,6 +34,7 @@ PAYOUT_FILES = "1.payroll 1.taken 1-2.batch inbox/1.batch signed/1.batch request
 REMOVABLE = [
     *("since", "node-id", "eras/seed", "contacts", "contacts.invited", "traffic", "updates", f"names/{'a' * 64}"),
     *("onion", "rpc.onion", "web.onion", "payrolls/due", "payrolls/members", "payrolls/received", "payrolls/stages"),
+    *("payrolls/treasury", "payrolls/passed/upgrade"),
     *(f"payrolls/{name}" for name in PAYOUT_FILES.split()),
 ]
 

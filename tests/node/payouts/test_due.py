@@ -18,7 +18,7 @@ from node.payouts.address_requests.request_rules import RequestRules
 from node.payouts.batches.batch import PayoutAddress
 from node.payouts.batches.inbox import incomplete_periods
 from node.payouts.batches.send_problems import note_problem, read_problems
-from node.payouts.payrolls.due_file import FILE, SHOWN_MS, DuePeriod, describe_all_due, read_due
+from node.payouts.payrolls.due_file import FILE, SHOWN_MS, read_due
 from node.payouts.payrolls.due_watch import DueWatcher
 from node.payouts.payrolls.payroll import Payroll
 from node.payouts.payrolls.period_close import PayrollCalculator
@@ -64,7 +64,7 @@ async def test_period_is_due_until_another_node_has_paid_all_that_it_can(tmp_pat
     async with paying(tmp_path / "tron") as stage:
         periods = ClosedPeriods(stage, home.payrolls)
         rules = RequestRules(NoRequests(), stage.payouts, stage.tron, wall_clock)  # type: ignore[arg-type]
-        watcher = DueWatcher(periods, home.inbox, rules, wall_clock, EventLog("error"))
+        watcher = DueWatcher(periods, home.inbox, rules, wall_clock, EventLog("error"), [FIRST, OPERATOR])
 
         async def shown() -> tuple[list[tuple[int, int]], list[str]]:
             """Check TRON, and return the periods and amounts in the status, and the alerts."""
@@ -84,6 +84,7 @@ async def test_period_is_due_until_another_node_has_paid_all_that_it_can(tmp_pat
         payroll = FixedPayroll(1_000 * USDT, PEOPLE[:4], [OPERATOR])
         periods.payrolls.append(payroll)
         assert await shown() == ([(0, 400)], ["PayoutsDue"])
+        assert watcher.own_due == {FIRST: 100 * USDT, OPERATOR: 100 * USDT}
         assert "period 0 has 400 USDT due in 4 payments" in (await typed(home, "status"))[1]
         assert read_due(home.payrolls, wall_clock() + SHOWN_MS) == [], "another node may have paid since"
 
@@ -96,6 +97,7 @@ async def test_period_is_due_until_another_node_has_paid_all_that_it_can(tmp_pat
 
         periods.payrolls.append(FixedPayroll(20 * USDT, [FIRST], period=1))  # too little to pay
         assert await shown() == ([(0, 100)], []), "it stays due after the next period has closed"
+        assert watcher.own_due == {FIRST: 8 * USDT, OPERATOR: 100 * USDT}, "a carried-over amount is due too"
         await pay(payroll, OPERATOR)
         periods.payrolls.append(FixedPayroll(100 * USDT, [FIRST], period=2))
         assert await shown() == ([(2, 40)], ["PayoutsDue"])
@@ -107,13 +109,6 @@ async def test_period_is_due_until_another_node_has_paid_all_that_it_can(tmp_pat
         await pay(periods.payrolls[2], FIRST)
         assert await shown() == ([], [])
         assert (incomplete_periods(home.inbox, wall_clock()).unsigned, read_problems(home.payrolls)) == ([], {})
-
-
-def test_earlier_periods_on_hold_share_a_line() -> None:
-    periods = [DuePeriod(period=n, payments=1, usdt=5 * USDT, on_hold=n < 3, checked=0) for n in range(4)]
-    lines = describe_all_due(periods)
-    assert [line[:8] for line in lines[:2]] == ["period 2", "period 3"]
-    assert lines[2:] == ["10 USDT more are on hold from 2 earlier periods: --json lists them"]
 
 
 @pytest.mark.parametrize("content", ["", "7", "[7]", '[{"checked": 0}]'])

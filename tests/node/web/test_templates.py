@@ -39,9 +39,11 @@ def test_vote_buttons_appear_only_for_active_proposals(state: str) -> None:
     row |= {"pending": 24, "pending_era": 7, "pending_from": AT}
     values = {"eligible": 9, "may_vote": True, "parameters": [row], "values": {"cooldownSlots": 16}, "signers": ["ab"]}
     changes = [{"parameter": "cooldownSlots", "value": 20}, {"signers": ["aa", "bb", "cc"]}]
-    page = render("governance.html", proposals=[proposal(state, change) for change in changes], **values)
+    page = render("governance.html", proposals=[proposal(state, change) for change in changes], who=str, **values)
     assert page.count('value="against"') == (2 if state == "active" else 0)
     assert ("changes to 20" if state == "executed" else "changes from 16 to 20") in page
+    assert page.count('action="/governance/execute"') == (2 if state == "ready" else 0)
+    assert ("passing so far" in page, "ab" * 20 in page) == (state == "active", True)
     assert "from era 7, " in page
     assert "&lt;b&gt;why" in page
 
@@ -145,6 +147,7 @@ def test_keys_page_shows_restore_test_faults() -> None:
         "faults_max": 100,
         "is_remembered": False,
         "devices": [],
+        "stakes": [],
     }
     page = render("keys.html", node="ab" * 32, drill=drill, **values)
     assert "it holds another node&#39;s identity" in page
