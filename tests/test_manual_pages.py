@@ -88,7 +88,7 @@ def test_a_command_that_is_not_run_has_a_reason_and_parses(name: str, command: C
     assert reason
     assert [path for path in re.findall(r"tests/[\w/]+\.py", reason) if not (ROOT / path).exists()] == []
     text = command.text.replace("\\\n", " ").replace('"$(command -v lucid-node)"', "lucid-node")
-    words = shlex.split(Template(text).substitute(EXAMPLES), comments=True)
+    words = shlex.split(Template(text).substitute(EXAMPLES).partition(" > ")[0], comments=True)
     if "lucid-node" in words[:-1]:  # also after sudo, or as the image that podman runs
         parser().parse_args(words[words.index("lucid-node") + 1 :])
     elif words[0] == "lucid-netsim":

@@ -253,6 +253,7 @@ PAYOUTS = (
 STAGES = (
     "0 payout migrate --compliance {account} --out migrated --yes",
     "0 payout upgrade --reference-fee 4 --period 12 --out upgraded --yes",
+    "0 payout suggest-nodes --withdraw --out suggested",
 )
 """For the author of a network with routers of version 1."""
 GO_LIVE = ("0 payout go-live --usdt {usdt} --period 20 --out live --yes",)

@@ -16,18 +16,21 @@ from node.testbed.payout_demo import PRICE
 from node.tron.addresses import format_address
 from node.tron.reader import read_balance
 from tests.audit_programs import ROOT, write_program
+from tests.node.payouts.payer import PEOPLE
 from tests.system.homes import poll_until
-from tests.system.test_staged_paydays import EXCHANGE, NODES, Club, tron_chain
+from tests.system.paying_club import Club, tron_chain
 from tests.system.waiting import awaited
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock, pytest.mark.long, pytest.mark.timeout(1200)]
+NODES = range(3)
 VOLUNTEER = 2
+EXCHANGE = PEOPLE[0]
 
 
 async def test_volunteer_sees_the_pay_and_receives_it_without_tron_nodes(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="sn") as name:
         async with tron_chain(tmp_path / "tron") as chain, trio.open_nursery() as nursery:
-            club = Club(Path(name), nursery)
+            club = Club(Path(name), nursery, len(NODES))
             home, file, people = club.homes[VOLUNTEER], tmp_path / "2.network", tmp_path / "people.csv"
             accounts = [*map(format_address, club.accounts)]
             await chain.give_trx(club.accounts[0])
@@ -78,7 +81,7 @@ async def test_volunteer_sees_the_pay_and_receives_it_without_tron_nodes(tmp_pat
 async def test_going_live_adopts_payroll_version_2_and_keeps_the_suggestion(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="sn") as name:
         async with tron_chain(tmp_path / "tron") as chain, trio.open_nursery() as nursery:
-            club, file = Club(Path(name), nursery), tmp_path / "2.network"
+            club, file = Club(Path(name), nursery, len(NODES)), tmp_path / "2.network"
             accounts = [*map(format_address, club.accounts)]
             await chain.give_trx(club.accounts[0])
             await club.start(0, chain)

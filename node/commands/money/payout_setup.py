@@ -43,7 +43,7 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     review = ask(home.path, REVIEW_SETUP, asked)
     fee = choose_reference_fee(console, args.payroll, 0, yes=args.yes)
-    lines = [*describe_suggestion(args.suggest_nodes), *describe_setup(asked, review)]
+    lines = [*describe_setup(asked, review, fee), *describe_suggestion(args.suggest_nodes)]
     if not confirm_irreversible(console, lines, "Create them?", "nothing was created", yes=args.yes):
         return NO
     progress = console.progress("Setting up")
@@ -54,7 +54,7 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
     return write_terms(later, args, home, console)
 
 
-def describe_setup(asked: FoundPayoutsArguments, review: SetupReview) -> Iterator[str]:
+def describe_setup(asked: FoundPayoutsArguments, review: SetupReview, reference_fee: int = 0) -> Iterator[str]:
     """Describe what a set-up will create and what it costs."""
     payment, day = asked["caps"]
     money = "Tether's USDT on TRON's mainnet: REAL money" if review["real"] else "not real USDT: TEST money"
@@ -67,6 +67,7 @@ def describe_setup(asked: FoundPayoutsArguments, review: SetupReview) -> Iterato
     yield f"  limit per payment  {format_amount(payment)} USDT"
     yield f"  limit per day      {format_amount(day)} USDT"
     yield f"  first period       {asked['first_month']}"
+    yield f"  payroll version    {2 if reference_fee else 1}"
     yield "Only two of the signers together can move the treasury's money. Have each of them, and the holder of the"
     yield "compliance key, find their address in `lucid-node wallet keys`. An address at an exchange cannot sign."
     yield from describe_cost(review["most"], review["sun"], review["author"])
@@ -133,7 +134,7 @@ def define_setup(parser: CommandParser) -> None:
         metavar="URL",
         nargs="+",
         default=(),
-        help="TRON nodes for the members that configure none, as with `payout suggest-nodes`",
+        help="TRON nodes for the members that configure none, as with `payout suggest-nodes` (default: none)",
     )
     parser.keep_abbreviations("--signer")
     parser.add_argument("--out", metavar="FILE", help="the network file to write (default: NAME.network)")

@@ -136,8 +136,10 @@ async def review_payout_stage(request: Request, ask: DaemonClientDep, sent: Form
     review = await ask(REVIEW_STAGE, _read_change(sent))
     understood = review["understood"]
     example = income_example(understood.get("reference_fee", 0))
-    values = {"review": review, "fields": _write_change(understood), "example": example, "release": PAYROLL_2_RELEASE}
-    return page(request, "payout_stage_review.html", **values)
+    fields = _write_change(understood)
+    return page(
+        request, "payout_stage_review.html", review=review, fields=fields, example=example, release=PAYROLL_2_RELEASE
+    )
 
 
 @router.post("/add", dependencies=[*PAYS, logs("add payout stage")])

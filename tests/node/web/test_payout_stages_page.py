@@ -84,8 +84,8 @@ async def test_going_live_shows_the_split_and_offers_payroll_version_2(author: A
     assert 'name="payroll_2" value="1" checked' in (await author.client.get("/payouts/stages")).text
     first, second = [(await author.review(change="go-live", **ticked)).text for ticked in ({}, {"payroll_2": "1"})]
     assert "LUCID holders</dt><dd>40.00 USDT" in first
-    assert ("takes 60 %" in first, 'name="reference_fee"' in first) == (True, False)
-    assert ("takes 5 %" in second, 'name="reference_fee" value="6"' in second) == (True, True)
+    assert ("takes 60 %" in first, "Reference fee" in first) == (True, False)
+    assert ("takes 5 %" in second, "Reference fee, in USDT</dt><dd>6.00" in second) == (True, True)
 
 
 async def test_incomplete_list_of_signers_is_refused(author: Author) -> None:
