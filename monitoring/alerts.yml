@@ -408,7 +408,7 @@ groups:
           summary: "{{ $labels.node }}: payouts are waiting for a signature"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PayoutsStopped
-        expr: max without (code) (lucid_finding{code=~"payouts[.]stopped|routers[.]paused"}) > 0
+        expr: max without (code) (lucid_finding{code=~"payouts[.]stopped|routers[.]paused|signers[.]no_tron"}) > 0
         for: 60m
         keep_firing_for: 15m
         labels:

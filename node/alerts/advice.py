@@ -666,6 +666,9 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         "signers.pending": Advice(
             "The elected signers do not control the treasury yet.", "Ask the current signers to change that."
         ),
+        "signers.no_tron": Advice(
+            "You have a role in the treasury, but no TRON nodes.", "Enter two in the settings.", "/settings/advanced"
+        ),
         "signatures.missing": Advice("A file that needs several signatures is not carried out yet.", _NEXT_STEP),
         "leaving.key_in_use": Advice("Money or a role depends on the key of this leaving node.", _RUN_COMMAND),
         "proposal.vote": Advice("A proposal waits for your vote.", "Vote before the deadline.", "/governance"),

@@ -184,7 +184,11 @@ RULES: Final = (
         HOUR_MS,
     ),
     AlertRule(
-        "PayoutsStopped", Severity.WARNING, "payouts cannot be made", ("payouts.stopped", "routers.paused"), HOUR_MS
+        "PayoutsStopped",
+        Severity.WARNING,
+        "payouts cannot be made",
+        ("payouts.stopped", "routers.paused", "signers.no_tron"),
+        HOUR_MS,
     ),
     AlertRule(
         "DecisionWaits",

@@ -48,7 +48,7 @@ ELSEWHERE = {
     "it is the state of a vote or a transaction, which `status` shows": (
         "call.waits chain.resumed chain.silent pool.left transaction.left transfer.unknown tron.sent"
     ),
-    "it is a notice about the network file, not failed work": "chain.none",
+    "it is a notice about the network file, not failed work": "chain.none tron.suggestion_refused",
     "it is repaired or repeated at once": "checkpoint.skipped replica.damaged replica.refused",
     "the updater's timer does the same work within minutes": "update.boot_start",
     "a peer is at fault": (

@@ -114,6 +114,7 @@ STATES = {
     ),
     "signers elected": (id, {"elected": ["ann", "carol", "dave"]}, "signers.change", SIGNING),
     "successor waits": (id, {"elected": ["ann", "carol", "dave"]}, "signers.pending", []),
+    "successor lacks TRON nodes": (id, {"elected": ["ann", "carol", "dave"]}, "signers.no_tron", []),
     "routers paused": (id, {"is_paused": True}, "routers.paused", ["ann"]),
     "change of routers delayed": (id, {"change_due": 1 << 45}, "routers.pending", []),
     "change of routers due": (id, {"change_due": 1}, "routers.apply", SIGNING),
@@ -129,6 +130,8 @@ ON_CHAIN = {"proposal.vote", "proposal.pending", "proposal.execute", "admission.
 def home_of(folder, member, **changes):
     home = home_with_payouts(folder / member, PAYOUTS)
     store_view(home, view_of(member, **changes))
+    if member != "dave":
+        home.write_settings({"tron_nodes": "https://tron.example"})
     return home
 
 

@@ -343,7 +343,7 @@ def test_restart_applies_a_setting_that_offloads_the_recordings(machine):
     assert machine.path(f"/home/{USER}/offloaded").read_bytes() == machine.recordings[machine.standalone_session]
 
 
-@covers("TronFeature", "PayoutFeature", "DuePayoutsFeature", "PayoutRequestFeature")
+@covers("TronFeature", "PayoutFeature", "TreasuryWatchFeature", "PayoutRequestFeature")
 def test_payouts_are_set_up_paused_and_redirected(machine, sandbox):
     account = bytes.fromhex(machine.status(lambda status: status["account"])["account"]["address"])
 

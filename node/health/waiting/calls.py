@@ -19,6 +19,7 @@ class WaitingCode(StrEnum):
     INSTALL = "revision.install"
     CHANGE_SIGNERS = "signers.change"
     SIGNERS_PENDING = "signers.pending"
+    NO_TRON_NODES = "signers.no_tron"
     DUE = "payouts.due"
     HELD = "payouts.held"
     ATTEST = "payouts.unattested"

@@ -64,6 +64,12 @@ def treasury_items(home: Home, now: Millis) -> Iterator[WaitingItem]:
     for period, problem in problems.items():
         yield waiting_item(WaitingCode.STOPPED, period, f"period {period} is not being paid: {problem}")
     if view is not None:
+        if not config.tron_nodes and any(account in roles.own for account in (*roles.elected, roles.compliance)):
+            message = (
+                "this node is a signer or the compliance key, but receives no batches without TRON nodes of its own: "
+                "list two, from different operators, under [tron] in config.toml, then restart the node"
+            )
+            yield waiting_item(WaitingCode.NO_TRON_NODES, "", message)
         yield from _signer_items(roles)
         yield from _router_items(view, roles, now)
         for stake in view_stakes(view) if home.leaving.exists() else ():

@@ -91,6 +91,20 @@ async def test_overview_describes_one_head_while_the_executor_is_ahead() -> None
     assert await voter.listed() == before
 
 
+@pytest.mark.parametrize("lag", range(4))
+async def test_open_proposal_is_listed_once_whichever_blocks_were_searched_before(lag: int) -> None:
+    hall = Hall(ME, address_of(OTHER))
+    voter = Voter(hall)
+    hall.final_number = hall.head_number
+    assert await voter.governing.open_proposals() == []
+    made = await voter.does(do="propose", parameter="cooldownSlots", value=24)
+    await voter.does(do="vote", proposal=made["proposal"], support="for")
+    expected = (await voter.listed())["proposals"]
+    for final in range(max(0, made["block"] - lag), hall.head_number + 1):
+        hall.final_number = final
+        assert [await voter.governing.open_proposals() for _ in range(2)] == [expected] * 2
+
+
 async def test_proposal_is_created_voted_on_and_listed() -> None:
     voter = Voter(Hall(ME, address_of(OTHER)))
     tried = await voter.does(do="propose", parameter="cooldown-slots", value=24, description="rest longer", look=True)
@@ -168,11 +182,11 @@ def test_overview_shows_proposals_pending_values_and_fixed_parameters() -> None:
     limits |= {"pending": 32, "pending_era": 7, "pending_from": 1_800_000_000_000}
     unread = limits | dict.fromkeys(("in_force", "pending", "pending_from")) | {"name": "maxChunkBytes", "fixed": "why"}
     overview = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits, unread], "signers": []}
-    lines = [*_format_overview({**overview, "proposals": [{**says, **vote, **ends}]})]
+    lines = [*_format_overview({**overview, "proposals": [{**says, **vote, **ends}]}, {b"\xcd" * 20: "Bob"})]
     assert lines[2:7] == [
         "abababab  change cooldownSlots from 16 to 24: slots before a publisher can be elected again",
         "          “rest longer”",
-        f"          by 0x{'cd' * 20}",
+        f"          by Bob ({format_address(bytes.fromhex('cd' * 20))})",
         "          voting is open until block 2164, 2027-01-15 08:00:00 UTC at the earliest; currently passing",
         "          1 for, 0 against, 0 abstain, of 2; you may vote",
     ]
@@ -182,7 +196,7 @@ def test_overview_shows_proposals_pending_values_and_fixed_parameters() -> None:
         "cooldownSlots becomes 32 at the start of era 7, 2027-01-15 08:00:00 UTC.",
         "A vote cannot change maxChunkBytes: why.",
     ]
-    assert "There are no proposals." in [*_format_overview({**overview, "proposals": []})]
+    assert "There are no proposals." in [*_format_overview({**overview, "proposals": []}, {})]
 
 
 def test_change_arguments_are_parsed_in_any_form_or_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -293,5 +307,5 @@ async def test_node_without_older_blocks_says_so_and_still_votes() -> None:
     proposal = (await voter.does(do="propose", parameter="cooldownSlots", value=24))["proposal"]
     hall.evm._rows.commit([(number_key(1), None)])
     await voter.does(do="vote", proposal=proposal, support="for")
-    lines = [*_format_overview(await voter.listed())]
+    lines = [*_format_overview(await voter.listed(), {})]
     assert "This node's chain starts at block 2: earlier proposals are not listed." in lines
