@@ -16,7 +16,7 @@ from PIL import Image
 from tests.desktops import pipewire as pw
 from tests.desktops.bus import PORTAL, PORTAL_NAME, PORTAL_PATH, Bus
 from tests.desktops.desktop import TEXT, Desktop
-from tests.system.waiting import within
+from tests.system.waiting import awaited, within
 
 MONITOR, WINDOW = 1, 2
 EMBEDDED, METADATA = 2, 4
@@ -41,6 +41,12 @@ class Consumer(pw.Stream):
 
     def colour_at(self, x: int, y: int) -> object:
         return self.picture and self.picture.getpixel((x, y))
+
+    async def receives_within(self, seconds: float) -> bool:
+        await awaited("start of the stream", lambda: self.state == "streaming")
+        with trio.move_on_after(seconds) as waiting:
+            await awaited("buffer", lambda: self.pictures or self.empty_buffers)
+        return not waiting.cancelled_caught
 
     def buffer_parameters(self) -> Iterator[bytes]:
         yield pw.parameter(pw.BUFFERS, {6: pw.choice(pw.FLAGS, pw.INT, 1 << pw.MEM_FD)})
@@ -161,6 +167,19 @@ class Probe:
 
     @asynccontextmanager
     async def watching(self, stream: int = 0) -> AsyncIterator[Consumer]:
+        """Yield a consumer that has received a buffer, and therefore misses no later one.
+
+        PipeWire drops a buffer that arrives between "streaming" and the next dispatch. A new connection brings another.
+        """
+        for patience_s in (1, 2, 4, 8, 16, 32):
+            async with self._connected(stream) as consumer:
+                if await consumer.receives_within(patience_s):
+                    yield consumer
+                    return
+        raise AssertionError(f"stream {stream} sends no buffer")
+
+    @asynccontextmanager
+    async def _connected(self, stream: int) -> AsyncIterator[Consumer]:
         (fd,) = await self.call("ScreenCast.OpenPipeWireRemote", "a{sv}", {})
         consumer = Consumer(fd.to_raw_fd(), self.streams[stream]["node"])
         try:

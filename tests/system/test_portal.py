@@ -269,6 +269,13 @@ async def test_stream_without_pictures_is_explained(user: User) -> None:
             assert not portal.is_live
 
 
+async def test_still_screen_is_captured_although_its_first_picture_is_lost(user: User) -> None:
+    async with user.at(fake_gnome([SMALL, SMALL], lacking=["first picture"])) as desktop, desktop.agreeing():
+        async with user.portal() as portal:
+            assert await screen_size(DISPLAY, CaptureView(portal=portal)) == (2 * SMALL[0], SMALL[1])
+            assert portal.generation == 1
+
+
 async def findings(home: Home) -> list[str]:
     return await trio.to_thread.run_sync(lambda: [finding.code for finding in check_portal(home)])
 

@@ -2,11 +2,17 @@
 
 A compositor sends a picture only when something changes, and drops it if the consumer holds all buffers. Each buffer is
 therefore copied and returned at once. The damage that compositors report is missing or useless, and is not requested.
+
+PipeWire drops a picture that arrives after a stream has reported "streaming" but before the next dispatch (0.3.65:
+do_node_add in impl-node.c). On a still screen that is the only picture, so a stream without one is connected anew.
 """
 
 import struct
+import time
 from collections.abc import Sequence
 from ctypes import addressof, byref, c_char, c_uint32, c_void_p, create_string_buffer, string_at
+from functools import partial
+from math import inf
 from typing import Any, Final
 
 import numpy as np
@@ -19,6 +25,8 @@ from pipeline.sources.x11.display import NoDisplayError
 from pipeline.video.tile_layer import Pixels
 
 FROZEN: Final = "the desktop stopped sending pictures, as it does when a monitor is changed or a window is closed"
+RECONNECT_AFTER_S: Final = (1.0, 2.0)
+"""How long each connection may stream without a picture. The one after these waits on, for a slow compositor."""
 
 _ERROR, _UNCONNECTED, _STREAMING = -1, 0, 3
 _INPUT: Final = 0
@@ -35,6 +43,8 @@ class VideoStream:
     """One monitor or window. Its attributes change only during `PipeWire.dispatch`."""
 
     def __init__(self, core: int, node: int, fps: int) -> None:
+        self.node = node
+        self.streaming_since = inf
         self.size: tuple[int, int] | None = None
         """The size of the newest picture."""
         self.has_new_picture = False
@@ -78,6 +88,7 @@ class VideoStream:
         self.failure = self.failure or reason
 
     def _on_state(self, _data: int, _previous: int, state: int, error: bytes | None) -> None:
+        self.streaming_since = time.monotonic() if state == _STREAMING else inf
         if self.size is not None and state != _STREAMING:
             self._fail(FROZEN)
         elif state in {_ERROR, _UNCONNECTED}:
@@ -160,15 +171,24 @@ class PipeWire:
         if not (core := library.pw_context_connect_fd(self._context, fd, None, 0)):
             self.close()
             raise NoDisplayError("PipeWire does not answer: run `systemctl --user restart pipewire`")
-        self.streams = [VideoStream(core, node, fps) for node in nodes]
+        self._connect = partial(VideoStream, core, fps=fps)
+        self._patience_s = {node: list(RECONNECT_AFTER_S) for node in nodes}
+        self.streams = [self._connect(node) for node in nodes]
 
     def fileno(self) -> int:
         """Return the descriptor that becomes readable when `dispatch` has work."""
         return int(self._methods.get_fd(self._control))
 
     def dispatch(self) -> None:
-        """Process pending events without waiting."""
+        """Process pending events without waiting. Until every stream has a picture, call it regularly."""
         self._methods.iterate(self._control, 0)
+        for index, stream in enumerate(self.streams):
+            patience_s = self._patience_s[stream.node]
+            is_overdue = patience_s and time.monotonic() - stream.streaming_since > patience_s[0]
+            if is_overdue and stream.size is None and not stream.failure:
+                del patience_s[0]
+                stream.close()
+                self.streams[index] = self._connect(stream.node)
 
     def close(self) -> None:
         """Close the streams and the connection."""

@@ -24,6 +24,7 @@ NO_PICTURE: Final = (
     "Lucid cannot read, or run without the GPU that KDE Plasma needs for this; check that WirePlumber runs, or use an "
     "X11 session"
 )
+_STARTING_POLL_S: Final = 0.25
 
 _Pointer = tuple[PointerShape, int, int]
 
@@ -165,7 +166,8 @@ class PortalScreen:
     def _dispatch(self, pipewire: PipeWire) -> None:
         self._streams = pipewire.streams
         while not self._failure:
-            ready = select.select([self._quit, self._link.fileno(), pipewire.fileno()], [], [])[0]
+            timeout_s = None if self._started.is_set() else _STARTING_POLL_S
+            ready = select.select([self._quit, self._link.fileno(), pipewire.fileno()], [], [], timeout_s)[0]
             if self._quit in ready:
                 return
             with self._lock:

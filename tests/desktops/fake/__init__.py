@@ -33,6 +33,7 @@ PARTS = frozenset(
         "tokens",  # RemoteDesktop has version 1, as in GNOME 43
         "pipewire",  # the daemon does not run, so that Start fails
         "pictures",  # streams connect but stay empty
+        "first picture",  # of each stream, which PipeWire drops if the consumer is held up while it starts
     }
 )
 """What a fake desktop can lack."""

@@ -333,8 +333,10 @@ class Portal:
         return dialog
 
     async def _cast(self, session: Session, monitor: Monitor | None) -> tuple[int, Variants]:
+        is_lost = iter(["first picture" in self._lacking])
+
         def picture() -> Image.Image | None:
-            if "pictures" in self._lacking:
+            if "pictures" in self._lacking or next(is_lost, False):
                 return None
             return monitor.picture() if monitor else Image.new("RGB", WINDOW_SIZE, WINDOW_COLOUR)
 
