@@ -192,22 +192,27 @@ def preview_excerpt(home: Home, request: ExportRequest, *, secrets: "Secrets | N
     return _plan(caller, request, prepared)[1]
 
 
-def with_possible_selection(home: Home, request: ExportRequest) -> ExportRequest:
-    """Turn the request for a playable bundle of a received session into one for an excerpt of all of it.
+def required_selection(home: Home, session_name: str) -> ExcerptSelection | None:
+    """Return the excerpt that replaces a playable bundle of a received session, or None for an own session.
 
     Only the recorder can sign the key in a bundle, whereas anyone who can play a session can prove an excerpt.
     """
+    with open_for_reading(home.records) as reader:
+        return None if reader.get(RECEIVED, (resolve_session(reader, session_name),)) is None else ExcerptSelection()
+
+
+def with_possible_selection(home: Home, request: ExportRequest) -> ExportRequest:
+    """Turn the request for a playable bundle into one for the session's `required_selection`, if it has one."""
     check_type("home", home, Home)
     check_type("request", request, ExportRequest)
     _check_request(request)
     if request.selection is not None or not request.is_playable:
         return request
-    with open_for_reading(home.records) as reader:
-        if reader.get(RECEIVED, (resolve_session(reader, request.session_name),)) is None:
-            return request
+    if (selection := required_selection(home, request.session_name)) is None:
+        return request
     if request.remarks:
         raise UsageError("another node recorded this session, so it is exported as an excerpt: omit --remarks")
-    return replace(request, excerpt=ExcerptSelection(), with_chunks=False)
+    return replace(request, excerpt=selection, with_chunks=False)
 
 
 def _prepare(home: Home, request: ExportRequest, secrets: "Secrets | None") -> tuple[PreparedBundle, NodeCaller]:

@@ -224,6 +224,11 @@ def has_recording(get: Callable[[str, Key], bytes | None], session: SessionId) -
     return get("sessions", (session,)) is not None and get("deletions", (session,)) is None
 
 
+def has_own_recording(get: Callable[[str, Key], bytes | None], session: SessionId) -> bool:
+    """Like `has_recording`, but only for a session that this node recorded."""
+    return has_recording(get, session) and get(RECEIVED, (session,)) is None
+
+
 async def held_sessions(store: Store) -> set[SessionId]:
     """Return the sessions on legal hold; needs no keys."""
     return {SessionId(bytes(key[0])) async for key, _ in store.scan(HOLDS)}  # type: ignore[arg-type]

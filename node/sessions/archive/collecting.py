@@ -24,7 +24,14 @@ from node.sessions.archive.rounds import RoundResult, join_problems, run_rounds
 from node.sessions.archive.sending import HEARTBEAT_MS
 from node.sessions.archive.status import source_totals
 from node.sessions.local_fallback import NodeCaller
-from node.sessions.received.intake import IncomingSession, RemovedSessionError, has_session, take_in, verify_records
+from node.sessions.received.intake import (
+    IncomingSession,
+    NoRecordingError,
+    RemovedSessionError,
+    has_session,
+    take_in,
+    verify_records,
+)
 from node.text.console import format_count, size
 from pipeline.clock import wall_ms
 from pipeline.proofs.archive import DELETION, entries
@@ -128,15 +135,15 @@ class _Collection:
         assert verdict.opening is not None
         session, holder = verdict.opening.session, self._holder(verdict)
         needed = self._arrived_bytes(parcel, verdict)
-        is_new = not has_session(self._caller, session)
-        if is_new and not parcel.has_recording and verdict.deletion is None:
-            return False
-        if is_new:
-            self._check_space(needed)
         deletion = b"".join(entry.data for entry in entries(memoryview(parcel.bundle)) if entry.name == DELETION)
         read = self._read if parcel.has_recording else None
         incoming = IncomingSession(verdict, holder, read, parcel.network_file, parcel.label, deletion)
-        if take_in(self._caller, incoming, self._progress).outcome != "unchanged" and (is_new or deletion):
+        try:
+            outcome = take_in(self._caller, incoming, self._progress, lambda: self._check_space(needed)).outcome
+        except NoRecordingError:
+            return False
+        is_new = outcome == "added"
+        if is_new or (deletion and outcome == "updated"):
             self._log("source deleted" if deletion else "receive", session)
         if is_new:
             self._used()[self._link.key] += needed

@@ -18,8 +18,7 @@ from node.home.peer_names import PeerNames
 from node.sessions.archive.drop import open_store
 from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
 from node.sessions.read_home import open_for_reading, resolve_session
-from node.sessions.received.rows import RECEIVED
-from node.sessions.records import has_recording, sessions
+from node.sessions.records import has_own_recording, sessions
 from node.store.reading import has_store
 from node.text.ordinary_text import fold_text, is_ordinary_line, normalise_text
 from node.text.value_parsers import NAME_CHARACTERS_MAX
@@ -169,16 +168,12 @@ def earlier_sessions(home: Home, key: str, named: Sequence[str] | None) -> list[
         return []
     links = ArchiveLinks(home.archive)
     with open_for_reading(home.records) as reader:
-
-        def is_own(session: SessionId) -> bool:
-            return has_recording(reader.get, session) and reader.get(RECEIVED, (session,)) is None
-
         if named is None:
             queued = {*links.sessions("delivered", key), *links.sessions("owed", key)}
-            return [session for session in sessions(reader) if session not in queued and is_own(session)]
+            return [each for each in sessions(reader) if each not in queued and has_own_recording(reader.get, each)]
         chosen = [*dict.fromkeys(resolve_session(reader, name) for name in named)]
         for session in chosen:
-            if not is_own(session):
+            if not has_own_recording(reader.get, session):
                 raise UsageError(
                     f"session {session.hex()[:12]} was deleted or recorded by another node, so it cannot be delivered"
                 )

@@ -41,8 +41,7 @@ from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.onchain.verdict import anchoring_network, anchors_of
 from node.sessions.read_home import open_for_reading
-from node.sessions.received.rows import RECEIVED
-from node.sessions.records import SessionRecords, all_summary_rows, has_recording, load
+from node.sessions.records import SessionRecords, all_summary_rows, has_own_recording, has_recording, load
 from node.sessions.replicas.repair_client import repair_session
 from node.store.reading import Reader, has_store
 from node.text.console import size
@@ -126,11 +125,7 @@ class _Delivery:
                 session = SessionId(name)
                 if links.marker("delivered", key, session).exists():
                     links.mark("changed", key, session)
-                elif (
-                    started >= self._link.since
-                    and has_recording(reader.get, session)
-                    and reader.get(RECEIVED, (session,)) is None
-                ):
+                elif started >= self._link.since and has_own_recording(reader.get, session):
                     links.mark("owed", key, session)
         links.save_round("to", key, replace(last, scanned=scanned), self._now())
 

@@ -14,8 +14,7 @@ from node.sessions.id_prefix import name_sessions
 from node.sessions.index.annotations import Annotations, Change, EntryChanges
 from node.sessions.index.catalog_rows import LATE_HOLD
 from node.sessions.library import SessionLibrary
-from node.sessions.received.rows import RECEIVED
-from node.sessions.records import has_recording, opened_at
+from node.sessions.records import has_own_recording, has_recording, opened_at
 from node.sessions.summaries import TABLE as SUMMARIES
 from node.sessions.summaries import read_row
 from node.store.index import Index
@@ -93,7 +92,7 @@ class HoldWatch:
             # The hold came before the cleanup, which would have announced the deletion and now waits for the release.
             is_withheld = self._library.withholds_deletions()
             return [] if is_withheld else [partial(Index.delete, session=session, deletion=deletion)]
-        if not has_recording(store.peek, session) or store.peek(RECEIVED, (session,)) is not None:
+        if not has_own_recording(store.peek, session):
             return []
         started = opened_at(store.peek("sessions", (session,)) or b"")
         summary = read_row((started, session), store.peek(SUMMARIES, (started, session)) or b"")

@@ -46,6 +46,10 @@ _WORKERS: Final = 4
 _LEVELS: Final = ("none", "unchecked", "witnessed", "final")
 
 
+class NoRecordingError(UnavailableError):
+    """Only proofs were offered, of a session that the library does not have."""
+
+
 class RemovedSessionError(CheckFailedError):
     """The library has removed this session, and does not take it again."""
 
@@ -105,8 +109,16 @@ def has_session(caller: NodeCaller, session: SessionId) -> bool:
         return reader.get("sessions", (session,)) is not None
 
 
-def take_in(caller: NodeCaller, incoming: IncomingSession, progress: Callable[[int, int], None]) -> Intake:
-    """Add a session durably, or what the library lacks of it. Blocks; raises CommandError, and then adds nothing."""
+def take_in(
+    caller: NodeCaller,
+    incoming: IncomingSession,
+    progress: Callable[[int, int], None],
+    check_new: Callable[[], None] = lambda: None,
+) -> Intake:
+    """Add a session durably, or what the library lacks of it. Blocks; raises CommandError, and then adds nothing.
+
+    `check_new` may refuse a session that the library does not have yet.
+    """
     home, verdict = caller.home, incoming.verdict
     assert verdict.opening is not None
     session, local = verdict.opening.session, LocalSessions.of(home)
@@ -114,6 +126,8 @@ def take_in(caller: NodeCaller, incoming: IncomingSession, progress: Callable[[i
     level = _check_proofs(local, verdict, network)
     with explain_os_errors(f"{home.path} cannot be written"), importing(home.importing, session):
         stored, stored_anchors = _stored_session(caller, incoming)
+        if stored is None:
+            check_new()
         stored_level = "none"
         with suppress(CheckFailedError):  # they could not be checked when they came
             stored_level = _check_proofs(local, replace(verdict, anchors=stored_anchors, timestamps=None), network)
@@ -188,7 +202,7 @@ def _stored_session(caller: NodeCaller, incoming: IncomingSession) -> tuple[Sess
             ErrorId.IMPORT_CONFLICT,
         )
     if stored is None and incoming.read is None and not incoming.source_deletion:
-        raise UnavailableError("the library does not have its recording", ErrorId.SESSION_NOT_FOUND)
+        raise NoRecordingError("the library does not have its recording", ErrorId.SESSION_NOT_FOUND)
     return stored, anchors
 
 

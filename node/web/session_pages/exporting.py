@@ -17,6 +17,7 @@ from node.proofs.excerpt_export import build_excerpt, in_pieces
 from node.proofs.excerpt_plan import LIMIT_TEXTS, plan_excerpt
 from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.exhibits import prepare_exhibit, stream_exhibit
+from node.proofs.export import required_selection
 from node.proofs.free_text import free_text_in
 from node.sessions.calls import BOOKMARKS, SessionArguments
 from node.sessions.deletions.queries import DELETIONS
@@ -107,9 +108,9 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, chosen: C
     build = partial(_exhibit_file, request) if sent["exhibit"] else _playable_file
     files = list[_File]()
     for title in chosen.titles:
-        if title.description.is_received:
+        if (selection := await ask.run_in_thread(required_selection, title.session)) is not None:
             async with request.app.state.exporting:
-                files.append(await ask.run_in_thread(_received_file, request, title, phrase))
+                files.append(await ask.run_in_thread(_excerpt_file, request, title, phrase, selection))
         else:
             files.append(await ask.run_in_thread(build, title, phrase, bool(sent["remarks"])))
     return download(request, files, Scope.WATCH)
@@ -142,13 +143,13 @@ def _exhibit_file(request: Request, home: Home, title: SessionTitle, phrase: str
     return exhibit_file(request, _stem(title, with_title=with_title), prepared, secret, prepared.parts(handover))
 
 
-def _received_file(home: Home, request: Request, title: SessionTitle, phrase: str) -> _File:
-    """Return an excerpt of all of another node's session. Only its recorder could sign the key in a bundle."""
+def _excerpt_file(home: Home, request: Request, title: SessionTitle, phrase: str, selection: ExcerptSelection) -> _File:
+    """Return the file or the exhibit of a session that can be exported only as an excerpt."""
     refuse_vault_passphrase(home, phrase.encode())
     prepared = prepare_bundle(home, title.session)
     assert prepared.records.manifest is not None
     recording = request.app.state.recordings.open(title.session).recording
-    plan = plan_excerpt(recording, prepared.records.manifest, ExcerptSelection())
+    plan = plan_excerpt(recording, prepared.records.manifest, selection)
     if plan.limits:
         raise UsageError(
             f"an export of this session has limits ({' '.join(LIMIT_TEXTS[limit] for limit in plan.limits)}): "
