@@ -113,6 +113,14 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     sync(file.parent)
 
 
+def put(file: Path, data: bytes) -> None:
+    """Create or replace a file. Unlike `replace`, this does not read the whole directory for a new one."""
+    try:
+        create(file, data)
+    except FileExistsError:
+        replace(file, data)
+
+
 def rename(source: Path, target: Path) -> None:
     """Move a directory or a file whose content is on disk already, replacing any file at `target`. Raises OSError."""
     source.replace(target)

@@ -22,6 +22,8 @@ _OUR_DIRECTORY: Final = re.compile(r"[0-9a-z]+")
 LEFTOVER: Final = re.compile(r"\.(?:[0-9a-f]{16,64}\.\d+|[0-9a-f]{16})\.tmp")
 """The temporary files of pipeline/durable."""
 _PROTECTED: Final = (errno.EPERM, errno.EACCES, errno.EROFS)
+_NO_MODES: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
+"""How FAT and network shares without modes refuse chmod."""
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _CORRUPT: Final = (errno.EIO, errno.EBADMSG, errno.EUCLEAN)
 _MISPLACED: Final = (errno.EISDIR, errno.ENOTDIR, errno.ELOOP, errno.ENXIO)
@@ -114,17 +116,18 @@ class DirectoryObjectStore:
         if not path.parent.is_dir():  # `parents=True` would leave the mode of the upper ones to the umask
             for folder in reversed(Path(name).parents):
                 (self.root / folder).mkdir(mode=0o700, exist_ok=True)
-        try:
-            durable.create(path, data)  # unlike `replace`, this does not read the whole directory
-        except FileExistsError:
-            durable.replace(path, data)
+        durable.put(path, data)
         if self._is_shared:
             self._share(name)
 
     def _share(self, name: str) -> None:
         for path in (self.root / part for part in (Path(name), *Path(name).parents[:-1])):
-            with suppress(OSError):  # FAT and many network shares have no modes
+            try:
                 path.chmod(path.stat().st_mode | (0o055 if path.is_dir() else 0o044))
+            except OSError as error:
+                if error.errno not in _NO_MODES:
+                    self._unlink(name)  # an object that is listed would not be written again
+                    raise
 
     def write_error(self, error: OSError) -> UnavailableError:
         """Return the error, with its remedy, for a failure to write to the directory or to create it."""

@@ -3,6 +3,7 @@
 import errno
 import random
 import shutil
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -248,6 +249,31 @@ def test_the_drop_stays_within_its_limit(ann, office, drop):
         collecting.collect(office.caller)
     assert office.rows().keys() == set(sessions)
     assert f"session {large[:12]} has" in ann("archive", "send", code=1)["rounds"][0]["problem"]
+
+
+def test_records_too_large_for_a_parcel_hold_up_no_other_session(ann, office, drop, monkeypatch):
+    session, _ = ann.record(1)
+    sending.deliver(ann.caller)
+    (parcel,) = objects(drop, PARCELS.rstrip("/"))
+    monkeypatch.setattr(sending, "PARCEL_BYTES_MAX", (8 << 20) + parcel.stat().st_size + 500)
+    large, later = ann.record(2_000_000)[0], ann.record(1)[0]
+    exchange(ann, office)
+    assert office.rows().keys() == {session, later}
+    problem = ann("archive", "send", code=1)["rounds"][0]["problem"]
+    assert f"session {large[:12]} cannot be delivered: its records are too large for the drop" in problem
+    assert ann.rows()[large]["archives"] == {"Office": "unconfirmed"}
+
+
+@pytest.mark.parametrize(("number", "has_modes"), [(errno.EPERM, False), (errno.ENOTSUP, False), (errno.EIO, True)])
+def test_only_a_drop_without_modes_may_refuse_to_share_an_object(number, has_modes, drop, monkeypatch):
+    def refuse(_path, _mode):
+        raise OSError(number, "refused")
+
+    store = DirectoryObjectStore(drop, is_shared=True)
+    monkeypatch.setattr(type(drop), "chmod", refuse)
+    with pytest.raises(CommandError, match="cannot write to") if has_modes else nullcontext():
+        store.put("a/b", b"sealed")
+    assert store.names("a") == ({} if has_modes else {"a/b": 6})
 
 
 def test_a_missing_disk_is_reported_and_nothing_is_written_in_its_place(ann, office, drop):

@@ -217,7 +217,4 @@ def _ids_in(folder: Path) -> list[str]:
 
 def _write(file: Path, data: bytes) -> None:
     durable.make_directory(file.parent)
-    try:
-        durable.create(file, data)  # unlike `replace`, this does not read the whole directory
-    except FileExistsError:
-        durable.replace(file, data)
+    durable.put(file, data)
