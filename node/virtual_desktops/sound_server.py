@@ -5,7 +5,7 @@ Source: pulseaudio(1), pipewire.conf(5), and the configuration manuals of WirePl
 """
 
 import shutil
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -55,10 +55,10 @@ async def sound_server(directory: Path) -> AsyncIterator[str]:
         for program, *options in _prepare_commands(directory, socket):
             command = ["env", "-i", *private, str(shutil.which(program)), *options]
             await stack.enter_async_context(child(command, stderr=errors))
-            if not await _wait_for(socket):
+            if not await _wait_until(_is_listening, socket):
                 reason = log.read_text(encoding="utf-8", errors="replace").strip().rpartition("\n")[2]
                 raise NoSoundError(f"{program} did not start within {START_S:g} s: {reason or 'try again'}")
-        if not await _wait_for_output(socket):
+        if not await _wait_until(has_output, socket):  # PipeWire refuses programs until WirePlumber has started
             raise NoSoundError(f"the sound server has no output after {START_S:g} s: try again")
         yield str(socket)
 
@@ -75,21 +75,17 @@ def _prepare_commands(directory: Path, socket: Path) -> list[list[str]]:
     return [["pipewire"], ["wireplumber"]]
 
 
-async def _wait_for(socket: Path) -> bool:
+async def _wait_until(is_ready: Callable[[str], Awaitable[bool]], socket: Path) -> bool:
     with move_on_when_stalled(START_S):
         while True:
-            with suppress(OSError):
-                async with await trio.open_unix_socket(socket):
-                    return True
+            if await is_ready(str(socket)):
+                return True
             await trio.sleep(0.05)
     return False
 
 
-async def _wait_for_output(socket: Path) -> bool:
-    """Wait until programs can play. PipeWire listens, but refuses them, until WirePlumber has started."""
-    with move_on_when_stalled(START_S):
-        while True:
-            if await has_output(str(socket)):
-                return True
-            await trio.sleep(0.05)
+async def _is_listening(socket: str) -> bool:
+    with suppress(OSError):
+        async with await trio.open_unix_socket(socket):
+            return True
     return False

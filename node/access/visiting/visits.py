@@ -337,33 +337,37 @@ class Visits:
             # The process loads its code while the desktop starts.
             async with connected_child(command, pass_fds=(fd, keys), ending=signal.SIGTERM) as (_, channel):
                 listening.close()
-                is_taken_over = visit.application is not None
-                with trio.move_on_after(START_S) as starting:
-                    virtual = None if login else await self._virtual_desktop(visit)
-                    async with self._opening[visit.device.id]:
-                        if visit.ending:
-                            return
-                        order = VisitOrder(
-                            visit.device,
-                            keys=str(keys),
-                            address=visit.address,
-                            secret=visit.secret,
-                            listener=fd,
-                            gateway=self._port,
-                            notice=notice[:400],
-                            rescue=visit.rescue,
-                            locker=locker,
-                            since=virtual.since if virtual else None,
-                            application=virtual.application if virtual else "",
-                            taken_over=is_taken_over,
-                            variables=virtual.variables if virtual else login or {},
-                        )
-                        await channel.send(order)
-                        opened = await expect_message(channel, "the recorder has crashed", VisitSession)
-                        visit.session, visit.rescue = opened.session, opened.rescue
-                if starting.cancelled_caught:
-                    raise _NoDesktopError(_NO_START)
-                await self._follow(visit, channel, is_virtual=login is None)
+                order = VisitOrder(
+                    visit.device,
+                    keys=str(keys),
+                    address=visit.address,
+                    secret=visit.secret,
+                    listener=fd,
+                    gateway=self._port,
+                    notice=notice[:400],
+                    locker=locker,
+                    taken_over=visit.application is not None,
+                    variables=login or {},
+                )
+                if await self._open(visit, channel, order):
+                    await self._follow(visit, channel, is_virtual=login is None)
+
+    async def _open(self, visit: DeviceSession, channel: ChildChannel, order: VisitOrder) -> bool:
+        """Start the recording, on the virtual desktop if the order has no login. Return False if the visit is over."""
+        with trio.move_on_after(START_S):
+            if not order.variables:
+                virtual = await self._virtual_desktop(visit)
+                order = replace(
+                    order, since=virtual.since, application=virtual.application, variables=virtual.variables
+                )
+            async with self._opening[visit.device.id]:
+                if visit.ending:
+                    return False
+                await channel.send(replace(order, rescue=visit.rescue))
+                opened = await expect_message(channel, "the recorder has crashed", VisitSession)
+                visit.session, visit.rescue = opened.session, opened.rescue
+                return True
+        raise _NoDesktopError(_NO_START)
 
     async def _virtual_desktop(self, visit: DeviceSession) -> DesktopDescription:
         device, stack = visit.device, AsyncExitStack()
