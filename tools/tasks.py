@@ -115,6 +115,16 @@ def image(arguments: list[str]) -> None:
     run_module("node", "image", *arguments)
 
 
+def docs(arguments: list[str]) -> None:
+    """Generate the reference pages and, unless an option is given, build the manual from all pages."""
+    setup("dev")
+    os.chdir(ROOT)
+    if arguments:
+        os.execv(PYTHON, [PYTHON, "-m", "tools.reference", *arguments])
+    call(PYTHON, "-m", "tools.reference")
+    os.execv(PYTHON, [PYTHON, "-m", "tools.manual.build"])
+
+
 def lint(_arguments: list[str]) -> None:
     """Run every check, even after one has failed."""
     setup("lint", "js=tests/viewer")
@@ -210,6 +220,7 @@ def lock(arguments: list[str]) -> None:
         *arguments,
         "tests/interop/libp2p.in",
     )
+    call(*resolve, "-o", "tools/manual/requirements.lock", *arguments, "tools/manual/requirements.in")
     call(*resolve, "-o", "tools/uv.lock", *arguments, "tools/uv.in")
     shutil.rmtree(tools)
     report("wrote requirements.lock, requirements-dev.lock and the other lock files; next, run ./lucid audit")
@@ -222,7 +233,7 @@ TASKS: Final[dict[str, Task]] = {
     "netsim": module_task("netsim", "python"),
     "image": image,
     "lint": lint,
-    "docs": module_task("tools.reference", "dev", in_root=True),
+    "docs": docs,
     "contracts": module_task("tests.contracts", "dev", "js=contracts"),
     "page": module_task("tests.page", "dev", "js=pipeline/proofs/page", "js=tests/viewer"),
     "lock": lock,

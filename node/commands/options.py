@@ -321,6 +321,7 @@ class CommandParser(argparse.ArgumentParser):
         blocks += [_fill(paragraph, width) for paragraph in self.paragraphs()]
         blocks += [_format_section(section, width) for section in sections]
         blocks.append("\n  ".join(["examples:", *self.examples()]))
+        blocks.append(f"manual:\n  lucid-node open --manual {self.prog.partition(' ')[2]}".rstrip())
         blocks.append("\n  ".join(["exit codes:", *(f"{code}  {text}" for code, text in MEANINGS.items())]))
         return "\n\n".join(blocks) + "\n"
 

@@ -560,7 +560,7 @@ class Config:
         "trusted only if they agree. Options follow a URL after commas: solidity=PORT and jsonrpc=PORT for "
         "java-tron's other ports, key-file=FILE or key=KEY for an API key, and rate=N for the most requests per "
         "second. If this is empty, the node reads its own pay from any that the network's author suggests. "
-        "See docs/reference/tron-nodes.md.",
+        "`lucid-node open --manual tron` explains what they must provide.",
         TextFormat(
             rf"|{_TRON_NODE}(?: {_TRON_NODE})*",
             "URLs such as https://HOST or https://HOST,rate=3, separated by spaces, or empty",

@@ -4,6 +4,7 @@ See Debian policy 4.6, 12.1, 12.5 and 12.7, deb-control(5), dpkg-deb(1), and the
 """
 
 import gzip
+import os
 import shutil
 import subprocess
 import tempfile
@@ -177,11 +178,12 @@ def package(
 
 
 def _add_documents(root: Path, environment: Path, version: str, maintainer: str, man_pages: Mapping[str, str]) -> None:
-    """Write the man pages, copyright, changelog and lintian's overrides. `environment` has the bundled wheels."""
+    """Write the man pages, changelogs and notices, and link the manual. `environment` has the bundled wheels."""
     bundled = distributions(path=[str(folder) for folder in environment.glob("lib/*/site-packages")])
     licences = sorted(f"{each.name} {each.version}: {_licence(each)}\n" for each in bundled)
     changelog = (
-        f"lucid-node ({version}) unstable; urgency=medium\n\n  * Package this release.\n\n"
+        f"lucid-node ({version}) unstable; urgency=medium\n\n"
+        "  * See NEWS.gz for the changes, and html/ for the manual.\n\n"
         f" -- {maintainer}  {formatdate(localtime=True)}\n"
     )
     overrides = "".join(f"lucid-node: {tag} *usr/lib/lucid-node/lib/*\n" for tag in _CAUSED_BY_WHEELS)
@@ -191,6 +193,10 @@ def _add_documents(root: Path, environment: Path, version: str, maintainer: str,
         "lintian/overrides/lucid-node": f"# The wheels are bundled unchanged, as their hashes are pinned.\n{overrides}",
         **{f"man/man1/{name}.gz": text for name, text in man_pages.items()},
     }
+    for manual in environment.glob("lib/*/site-packages/node/manual"):
+        documents["doc/lucid-node/NEWS.gz"] = (manual / "CHANGELOG.md").read_text(encoding="utf-8")
+        (folder := root / "usr/share/doc/lucid-node").mkdir(parents=True, exist_ok=True)
+        (folder / "html").symlink_to(os.path.relpath(manual / "html", folder))
     for name, text in documents.items():
         file = root / "usr/share" / name
         file.parent.mkdir(parents=True, exist_ok=True)

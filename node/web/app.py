@@ -18,7 +18,7 @@ from node.admin_log.writer import AdminLog
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.upkeep.state import last_job_end
-from node.web import api, login, proofs
+from node.web import api, login, manual, proofs
 from node.web.accounts import Accounts, Scope
 from node.web.auth import RequestRateLimiter, needs, visitor
 from node.web.daemon_client import DaemonClient
@@ -96,6 +96,7 @@ def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     app.include_router(player_router, dependencies=[Depends(visitor)], include_in_schema=False)
     app.include_router(bookmarks, dependencies=[Depends(visitor)], include_in_schema=False)
     app.mount("/static", _Files(directory=HERE / "pages" / "static"))
+    app.mount(manual.PATH, manual.ManualFiles())
     app.mount("/player", _Files(directory=HERE / "playback" / "static"))
     handle_errors(app)
     app.add_middleware(RequestLogMiddleware, log=AdminLog(home.admin_log))

@@ -20,6 +20,7 @@ from node.text.ordinary_text import fold_text
 from node.web.auth import confirms_with_passphrase
 from node.web.forms.refusals import refusal_of, untranslated
 from node.web.forms.state import FormState, RefusedForm, refused_form
+from node.web.manual import finding_link, page_link
 from node.web.pages.i18n import Localizer, commands, iso, sentence, zone
 from node.web.settings.groups import label_of
 from pipeline.proofs.extent import joined_gaps
@@ -37,6 +38,7 @@ TEMPLATES: Final = Environment(
 )
 TEMPLATES.globals |= {"iso": iso, "zone": zone, "joined_gaps": joined_gaps}
 TEMPLATES.globals |= {"advice_for": advice_for, "page_links": PAGE_LINKS}
+TEMPLATES.globals |= {"manual_of_page": page_link, "manual_of_finding": finding_link}
 TEMPLATES.globals["is_desktop_session"] = is_desktop_session
 TEMPLATES.globals["rights"] = {right.value: right for right in Right}
 TEMPLATES.globals |= {"clock": clock, "setting_label": label_of, "refusal_of": refusal_of, "untranslated": untranslated}

@@ -6,6 +6,7 @@ from typing import Final
 from node.cli import parser
 from node.commands.options import GLOBAL_OPTIONS, CommandParser, HelpSection
 from node.exits import MEANINGS
+from node.manual.sections import COMMANDS
 from node.runtime.entrypoint import STOP_GRACE_S
 from tools.reference._markdown import page, paragraph, table
 
@@ -115,6 +116,8 @@ def _describe(command: CommandParser, level: str) -> Iterator[str]:
     yield f"{level} {command.prog}"
     yield f"```text\n{command.usage_lines(110)}\n```"
     yield from map(paragraph, command.paragraphs())
+    if explanation := COMMANDS.get(command.prog.partition(" ")[2]):
+        yield f"See also [the explanation and examples](../../{explanation})."
     for section in command.sections():
         if section.lists_commands:
             yield _command_table(command, section)

@@ -3,6 +3,7 @@
 from typing import Final
 
 from node.alerts.advice import BY_SUBJECT, Advice, released_code
+from node.manual.sections import section_of_finding
 from tools.reference._markdown import page, table
 
 INTRODUCTION: Final = """
@@ -19,7 +20,7 @@ with 0. Without a network, the findings about tor are only warnings. So is `home
 under the empty mount point. Findings that put data at risk count as the worst on the home page and in `status`.
 
 Only the running node's health check reports `chain.stalled`, `hold.room`, `node.absent`, `replicas.owed`,
-`replicas.uncredited` and the `payouts` findings, as alerts.
+`replicas.uncredited` and most findings about payouts, as alerts. Each code below leads to the section that solves it.
 
 With `--json`, each entry of `findings` has these fields:
 
@@ -31,6 +32,7 @@ With `--json`, each entry of `findings` has these fields:
 | `sentence`, `remedy` | its meaning and its remedy, whose wording may change |
 | `mend` | the details |
 | `page` | the path of the page of the web UI that helps, or `/` |
+| `manual` | the section of this manual that solves it, which `lucid-node open --manual CODE` shows |
 | `destination` | the name of the backup destination if it concerns only one, or null |
 """
 ONLINE: Final = """
@@ -79,6 +81,7 @@ REPORT_FIELDS: Final = (
 
 def _row(code: str, advice: Advice) -> tuple[str, ...]:
     name = f"`{code}`" if released_code(code) == code else f"`{code}` (`{released_code(code)}` in JSON)"
+    name = f"[{name}](../{section_of_finding(code)})"
     severity = ("FAIL" if advice.stops else "warn") + (", data at risk" if advice.at_risk else "")
     return name, severity, advice.sentence, advice.remedy, "" if advice.page == "/" else f"`{advice.page}`"
 

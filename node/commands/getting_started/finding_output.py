@@ -2,6 +2,7 @@
 
 from node.alerts.advice import advice_for, released_code
 from node.alerts.findings import Finding
+from node.manual.sections import section_of_finding
 from node.text.console import Console
 
 
@@ -10,6 +11,7 @@ def print_finding(console: Console, check: str, finding: Finding, details: str) 
     advice = advice_for(finding.code)
     console.say(f"  {'FAIL' if finding.stops else 'warn'}  {check}: {advice.sentence} {advice.remedy}")
     console.say(f"        Details: {details}")
+    console.say(f"        Manual: lucid-node open --manual {finding.code}")
 
 
 def finding_to_json(check: str, finding: Finding) -> dict[str, object]:
@@ -23,6 +25,7 @@ def finding_to_json(check: str, finding: Finding) -> dict[str, object]:
         "sentence": advice.sentence,
         "remedy": advice.remedy,
         "page": advice.page,
+        "manual": section_of_finding(finding.code),
         "at_risk": advice.at_risk,
         "destination": finding.destination,
     }

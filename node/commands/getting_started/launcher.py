@@ -27,6 +27,8 @@ from node.jobs.calls import START_JOB
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
 from node.jobs.start_at_login import unattended_passphrase
+from node.manual.location import built_manual, file_url
+from node.manual.sections import START, section_of_command, section_of_finding
 from node.sessions.recording.request import FROM_ADMISSION
 from node.text.console import Console
 from node.wallet.keyring import is_remembered
@@ -51,6 +53,8 @@ def open_web_ui(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.install or args.remove:
         return _change_menu(args, home, console)
     has_browser = not args.no_browser and data_directory.display() is not None
+    if args.manual is not None:
+        return _open_manual(" ".join(args.manual), console, has_browser=has_browser)
     show = partial(_show_link, console, has_browser=has_browser)
     daemon = BackgroundDaemon(home, args.page)
     if args.at_login:
@@ -78,6 +82,24 @@ def open_web_ui(args: argparse.Namespace, home: Home, console: Console) -> int:
             return DONE
         first = "create" if is_new else "starting" if is_running or _start_if_unlocked(args, home, daemon) else "unlock"
     _set_up(home, daemon, first, show)
+    return DONE
+
+
+def _open_manual(topic: str, console: Console, *, has_browser: bool) -> int:
+    """Show the manual's section for a command or a finding. It needs no daemon, keys or data directory."""
+    section = section_of_command(topic) or section_of_finding(topic) if topic else START
+    if section is None:
+        console.warn(f"{topic!r} is neither a command nor a finding: use the search on the manual's first page")
+    url = file_url(section or START)
+    is_opened = False
+    with suppress(webbrowser.Error):
+        is_opened = has_browser and webbrowser.open(url)
+    console.say(f"{'Opened' if is_opened else 'Open this in a browser:'} {url}")
+    if built_manual() is None:
+        console.say(
+            "That is the manual's Markdown. `./lucid docs` in the checkout builds pages with links and a search."
+        )
+    console.result({"opened": is_opened, "url": url})
     return DONE
 
 
@@ -215,7 +237,10 @@ def quit_node(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def define_open(parser: CommandParser) -> None:
     """Define `lucid-node open`."""
     parser.describe(
-        logged(open_web_ui, lambda args: None if args.at_login == "status" else args.command_name),
+        logged(
+            open_web_ui,
+            lambda args: None if args.at_login == "status" or args.manual is not None else args.command_name,
+        ),
         "Signs you in to the web UI in your browser, and starts the node in the background if it is not running. "
         "The first time, the browser leads you through creating and backing up your keys, or restores a backup. "
         "Without a terminal, it also asks for the vault's passphrase. `lucid-node quit` stops the node.",
@@ -226,6 +251,7 @@ def define_open(parser: CommandParser) -> None:
             "lucid-node open",
             "lucid-node open --share",
             "lucid-node open --no-browser",
+            "lucid-node open --manual backup",
             "lucid-node open --install",
             "lucid-node open --at-login",
         ],
@@ -236,6 +262,12 @@ def define_open(parser: CommandParser) -> None:
         nargs="?",
         default="/",
         help="the page to show, such as /backups (default: the home page)",
+    )
+    parser.add_argument(
+        "--manual",
+        metavar="TOPIC",
+        nargs="*",
+        help="only show the manual, at the section for a command or a code of `doctor`; it needs no node or network",
     )
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument(

@@ -64,20 +64,24 @@ def treasury_items(home: Home, now: Millis) -> Iterator[WaitingItem]:
     for period, problem in problems.items():
         yield waiting_item(WaitingCode.STOPPED, period, f"period {period} is not being paid: {problem}")
     if view is not None:
-        if not config.tron_nodes and any(account in roles.own for account in (*roles.elected, roles.compliance)):
-            message = (
-                "this node is a signer or the compliance key, but receives no batches without TRON nodes of its own: "
-                "list two, from different operators, under [tron] in config.toml, then restart the node"
-            )
-            yield waiting_item(WaitingCode.NO_TRON_NODES, "", message)
-        yield from _signer_items(roles)
-        yield from _router_items(view, roles, now)
-        for stake in view_stakes(view) if home.leaving.exists() else ():
-            if stake["is_at_risk"]:
-                yield waiting_item(WaitingCode.KEY_IN_USE, stake["subject"], stake["message"], stake["command"])
+        yield from _role_items(home, view, roles, now)
     for name, passed in read_passed(home).items():
         if passed["expires"] > now and not (name == UPGRADE and _is_overtaken(home, passed)):
             yield _passed_item(name, passed, roles)
+
+
+def _role_items(home: Home, view: TreasuryView, roles: _Roles, now: Millis) -> Iterator[WaitingItem]:
+    if not home.config().tron_nodes and any(account in roles.own for account in (*roles.elected, roles.compliance)):
+        message = (
+            "this node is a signer or the compliance key, but receives no batches without TRON nodes of its own: "
+            "list two, from different operators, under [tron] in config.toml, then restart the node"
+        )
+        yield waiting_item(WaitingCode.NO_TRON_NODES, "", message)
+    yield from _signer_items(roles)
+    yield from _router_items(view, roles, now)
+    for stake in view_stakes(view) if home.leaving.exists() else ():
+        if stake["is_at_risk"]:
+            yield waiting_item(WaitingCode.KEY_IN_USE, stake["subject"], stake["message"], stake["command"])
 
 
 def _roles_of(view: TreasuryView | None, names: Mapping[Address, str], *, has_partners: bool) -> _Roles:

@@ -15,7 +15,7 @@ from starlette.staticfiles import StaticFiles
 
 from node.admin_log.writer import AdminLog
 from node.exits import CommandError, UnavailableError
-from node.web import login
+from node.web import login, manual
 from node.web.accounts import Accounts
 from node.web.auth import RequestRateLimiter
 from node.web.daemon_client import DaemonClient
@@ -63,6 +63,7 @@ class SetupServer:
         app.include_router(login.link_router)
         app.include_router(router)
         app.mount("/static", StaticFiles(directory=HERE / "pages" / "static"))
+        app.mount(manual.PATH, manual.ManualFiles())
         handle_errors(app)
         app.add_exception_handler(CommandError, _render_error)
         app.add_middleware(RequestLogMiddleware, log=AdminLog(steps.home.admin_log))

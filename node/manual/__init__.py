@@ -1,0 +1,1 @@
+"""The manual that comes with the product: where it is, and which section explains what."""

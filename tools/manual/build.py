@@ -1,0 +1,75 @@
+"""Runs Sphinx, with warnings as errors: `python -m tools.manual.build`. This file needs only the standard library."""
+
+import fcntl
+import hashlib
+import shutil
+import subprocess
+import sys
+import tempfile
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
+
+HERE: Final = Path(__file__).parent
+ROOT: Final = HERE.parents[1]
+OUTPUT: Final = ROOT / "build" / "manual"
+SOURCES: Final = (
+    "*.md",
+    "docs/**/*",
+    *(f"{package}/**/README.md" for package in ("consensus", "contracts", "netsim", "node", "pipeline", "tests")),
+)
+_STAMP: Final = "sources.sha256"
+
+
+def source_files() -> list[Path]:
+    """Return the files that become pages or pictures."""
+    files = {file for pattern in SOURCES for file in ROOT.glob(pattern) if file.is_file()}
+    return sorted(file for file in files if "node_modules" not in file.parts)
+
+
+def build_manual(output: Path = OUTPUT) -> None:
+    """Build the pages, unless they are up to date. Raises CalledProcessError, and then keeps the earlier ones."""
+    output.parent.mkdir(parents=True, exist_ok=True)
+    with (output.parent / ".manual.lock").open("wb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        digest, stamp = _digest(), output / _STAMP
+        if stamp.exists() and stamp.read_text(encoding="ascii") == digest:
+            return
+        with tempfile.TemporaryDirectory(prefix=".manual-", dir=output.parent) as scratch:
+            pages = Path(scratch, "pages")
+            options = ["-q", "-W", "--keep-going", "-b", "html", "-c", HERE, "-d", Path(scratch, "trees")]
+            subprocess.run([_sphinx_python(), "-m", "sphinx", *options, ROOT, pages], check=True, cwd=ROOT)
+            (pages / _STAMP).write_text(digest, encoding="ascii")
+            shutil.rmtree(output, ignore_errors=True)  # a page that was removed must not stay
+            pages.rename(output)
+
+
+def _digest() -> str:
+    digest = hashlib.sha256()
+    settings = sorted(file for file in HERE.rglob("*") if file.is_file() and file.suffix != ".pyc")
+    for file in (*source_files(), *settings, ROOT / "pyproject.toml"):
+        digest.update(bytes(file.relative_to(ROOT)) + b"\0" + hashlib.sha256(file.read_bytes()).digest())
+    return digest.hexdigest()
+
+
+def _sphinx_python() -> str:
+    """Return this interpreter if it has Sphinx, as in pip's build environment, or else the one from ./lucid."""
+    if find_spec("sphinx") and find_spec("myst_parser"):
+        return sys.executable
+    subprocess.run([ROOT / "lucid", "setup", "manual"], check=True)
+    return str(ROOT / ".venv" / "manual" / "bin" / "python")
+
+
+def main() -> int:
+    """Build the checkout's manual, and return the exit code."""
+    try:
+        build_manual()
+    except subprocess.CalledProcessError:
+        print("The manual could not be built: see the messages above.", file=sys.stderr)
+        return 1
+    print(f"The manual is in {OUTPUT}: `lucid-node open --manual` shows it.")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
