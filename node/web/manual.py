@@ -38,15 +38,12 @@ def finding_link(code: str) -> str | None:
 class ManualFiles(StaticFiles):
     """The built pages, or until a checkout has them, its Markdown."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.all_directories = [*location.BUILT]  # they are searched at each request, so a build needs no restart
-
     async def get_response(self, path: str, scope: Scope) -> Response:
         if path == ".":
             return RedirectResponse(f"{PATH}/{location.page_of(START)}")
-        if location.built_manual() is None:
+        if (folder := location.built_manual()) is None:
             return HTMLResponse(await trio.to_thread.run_sync(_show_markdown, path))
+        self.all_directories = [folder]  # a checkout may have been built since the start
         response = await super().get_response(path, scope)
         response.headers["cache-control"] = "no-cache"
         return response

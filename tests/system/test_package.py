@@ -88,6 +88,9 @@ def released_package(commit: str, python: str, folder: Path) -> Path:
 @pytest.mark.parametrize("suite", ["trixie"], indirect=True)
 def test_lintian_finds_no_error(package: Path) -> None:
     run("lintian", "--fail-on", "error", package)
+    contents = run("dpkg-deb", "--contents", package)
+    assert "doc/lucid-node/NEWS.gz" in contents
+    assert re.search(r"doc/lucid-node/html -> \.\./.*/node/manual/html", contents)
 
 
 async def test_a_user_shares_and_verifies_after_installing(suite: str, package: Path, tmp_path: Path, private_tor):
@@ -99,6 +102,8 @@ async def test_a_user_shares_and_verifies_after_installing(suite: str, package: 
     assert "running: tor" not in said
     assert [*debian.root.glob("etc/systemd/system/*.wants/tor*"), *debian.root.glob("etc/rc?.d/S??tor")] == []
 
+    manual = debian.run("lucid-node open --manual --no-browser", "ann").partition("file://")[2].strip()
+    debian.run(f"test -r {manual}", "ann")
     debian.run("lucid-node init --insecure-plaintext-keys", "ann")
     debian.home.torrc.write_text(private_tor.torrc)
     out = tmp_path / "said"
@@ -144,6 +149,7 @@ async def test_wheel_and_git_url_install_and_record_outside_the_checkout(package
         run(*pip, "install", "--no-compile", source, cwd=folder)
         lucid = programs / "lucid-node", "--home", folder / "home"
         assert version_of(ROOT) in run(*lucid, "--version", cwd=folder)
+        assert "/site-packages/node/manual/html/" in run(*lucid, "open", "--manual", "--no-browser", cwd=folder)
         run(*lucid, "init", "--insecure-plaintext-keys", cwd=folder)
         async with virtual_display(800, 600) as display:
             run(*lucid, "record", "--duration", "3s", cwd=folder, env=os.environ | {"DISPLAY": display})
@@ -157,7 +163,7 @@ async def test_wheel_and_git_url_install_and_record_outside_the_checkout(package
 
 
 @pytest.mark.parametrize("suite", THIS_SUITE, indirect=True)
-@pytest.mark.parametrize(("release", "commit"), [("0.4.0", "38064ca7"), ("0.5.0", "b153a452")])
+@pytest.mark.parametrize(("release", "commit"), [("0.4.0", "38064ca7"), ("0.5.0", "b153a452"), ("0.6.0", "5c5cfbeb")])
 async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
     release: str, commit: str, package: Path, server, private_tor, tmp_path: Path
 ) -> None:
