@@ -1,13 +1,12 @@
 """The demonstrations and maintainer tasks of `./lucid`.
 
-The script runs this file with the system's Python, before .venv exists, so it may import only the standard library.
+The script runs them with the system's Python, before .venv exists, so this file imports no third-party package.
 Each task calls `./lucid setup` for its dependencies and then replaces this process with the module that does the work.
 To add a task, add it to TASKS, and to the help text and the last list of commands in `./lucid`.
 """
 
 import os
 import shutil
-import signal
 import subprocess
 import sys
 import time
@@ -15,12 +14,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
-ROOT: Final = Path(__file__).parent.parent
-VENV: Final = ROOT / ".venv"
-PYTHON: Final = VENV / "bin" / "python"
-RUN: Final = ROOT / ".run"
-FAILED: Final = 1
-USAGE: Final = 2
+from tools.script import FAILED, PYTHON, ROOT, RUN, USAGE, VENV, fail, report
 
 LINT_CHECKS: Final = (
     "ruff check -q",
@@ -57,17 +51,6 @@ NET_BENCHMARKS: Final = ("blocks", "gossip", "dht", "idle", "transfer", "agree")
 IMAGE_NEEDS: Final = ("apt=mmdebstrap", "apt=mtools")
 
 Task = Callable[[list[str]], None]
-
-
-def report(message: str) -> None:
-    """Print a message in the same form as the shell script."""
-    print(f"lucid: {message}", file=sys.stderr, flush=True)
-
-
-def fail(code: int, message: str) -> NoReturn:
-    """Print a message and exit with the given code."""
-    report(message)
-    sys.exit(code)
 
 
 def call(*command: str | Path) -> None:
@@ -120,9 +103,9 @@ def docs(arguments: list[str]) -> None:
     setup("dev")
     os.chdir(ROOT)
     if arguments:
-        os.execv(PYTHON, [PYTHON, "-m", "tools.reference", *arguments])
+        run_module("tools.reference", *arguments)
     call(PYTHON, "-m", "tools.reference")
-    os.execv(PYTHON, [PYTHON, "-m", "tools.manual.build"])
+    run_module("tools.manual.build")
 
 
 def lint(_arguments: list[str]) -> None:
@@ -251,13 +234,3 @@ TASKS: Final[dict[str, Task]] = {
     "determinism": module_task("tests.determinism", "dev", in_root=True),
     "arm64": module_task("tests.system.arm64", "dev", "apt=mmdebstrap", "apt=qemu-user"),
 }
-
-
-def main(arguments: Sequence[str]) -> None:
-    """Run the task named by the first argument."""
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C ends a task without a traceback
-    TASKS[arguments[0]](list(arguments[1:]))
-
-
-if __name__ == "__main__":
-    main(sys.argv[1:])

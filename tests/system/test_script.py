@@ -28,7 +28,11 @@ LOCKED = (
     "pyproject.toml",
     "requirements.lock",
     "requirements-dev.lock",
-    "tools/tasks.py",
+    *(
+        f"tools/{name}.py"
+        for name in ("__init__", "bootstrap", "environment", "extras", "installation", "script", "tasks")
+    ),
+    "tools/manual/requirements.lock",
     "tests/needs.txt",
     "tests/interop/libp2p.lock",
     ORACLE,
@@ -264,7 +268,7 @@ def test_npm_packages_are_installed_once_for_component_tests(machine: Machine) -
     assert away.returncode == 3
     assert "the npm index is away" in away.stderr
     assert "npm could not install" in away.stderr.splitlines()[-1]
-    for expected in ([*npm, "pip libp2p.lock", "venv", "pip requirements.lock", test], [test]):
+    for expected in ([*npm, "pip libp2p.lock", *["venv", "pip requirements.lock"] * 2, test], [test]):
         assert machine.lucid("test", "component").returncode == 0
         assert machine.called() == expected
     for folder, there in zip(folders, installed, strict=True):
@@ -413,6 +417,7 @@ def test_without_apt_the_missing_programs_and_their_packages_are_named(machine: 
 
 def test_commands_of_an_updated_clone_say_what_to_run(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     assert machine.lucid("setup").returncode == 0
+    monkeypatch.setenv("REAL_PYTHON", sys.executable)
     monkeypatch.setattr(sys, "prefix", str(machine.project / ".venv"))
     lock, stamp = machine.project / "requirements.lock", machine.project / ".venv" / "lucid-stamp"
     os.utime(stamp, (0, 0))
@@ -537,7 +542,7 @@ def test_install_creates_links_and_never_overwrites_foreign_files(machine: Machi
 @pytest.mark.parametrize(("outcome", "code", "advice"), [(0, 0, False), (1, 0, True), (2, 0, True), (3, 3, False)])
 def test_install_offers_a_supported_tor(machine: Machine, outcome: int, code: int, advice: bool) -> None:
     done = machine.lucid("install", ID="1000", MODULE_EXIT=str(outcome))
-    assert machine.called()[-1].endswith("-m node install-tor")
+    assert [call.rpartition("-m ")[2] for call in machine.called()[-2:]] == ["tools.manual.build", "node install-tor"]
     assert (done.returncode, "run: lucid-node install-tor" in done.stderr) == (code, advice)
 
 
@@ -570,8 +575,8 @@ def test_incomplete_uninstall_fails_with_a_remedy(machine: Machine) -> None:
 
 def test_uninstall_removes_service_first_and_requires_root(machine: Machine, tmp_path: Path) -> None:
     unit = tmp_path / "lucid-node.service"
-    script = machine.project / "lucid"
-    script.write_text(script.read_text().replace("/etc/systemd/system/lucid-node.service", f"'{unit}'"))
+    script = machine.project / "tools" / "installation.py"
+    script.write_text(script.read_text().replace("/etc/systemd/system/lucid-node.service", str(unit)))
     machine.lucid("install", str(tmp_path / "bin"))
     unit.write_text(f'ExecStart=:"{machine.project}/.venv/bin/python" "-m" "node" "run" "--home" "/srv/lucid"\n')
     refused = machine.lucid("uninstall", str(tmp_path / "bin"), ID="1000")
