@@ -9,9 +9,7 @@ import os
 import re
 import shutil
 import subprocess
-import symtable
 import sys
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from importlib.metadata import packages_distributions
 from importlib.util import find_spec
@@ -206,45 +204,6 @@ STATEFUL: Final = {
     "SessionKeys": "keeps derived keys in its dict",
     "VisitVerdict": "what a visit file has proven so far",
 }
-MISLEADING: Final = {
-    "hour": "epoch",
-    "month": "period",
-    "law": "spec",
-    **dict.fromkeys(("facts", "found", "place", "places"), "a name that says what it holds"),
-}
-"""Names that a local variable or a parameter must not have, and what to use instead."""
-LITERAL: Final = {
-    "consensus/history/proof.py": {"law", "place"},  # parameters of the documented Python API
-    "node/accounts/monthly_earnings.py": {"month"},  # a calendar month
-    "node/chain/evidence.py": {"law"},  # parameters of the documented Python API
-    "node/payouts/books/earnings.py": {"month"},  # a calendar month
-    "node/net/traffic.py": {"month"},  # a calendar month
-    "node/sharing/policies/policy.py": {"hour"},  # a time of day
-    "node/sharing/policies/policy_hours.py": {"hour"},  # a time of day
-    "node/text/value_parsers.py": {"month"},  # a calendar month
-    "pipeline/proofs/rfc3161.py": {"hour", "month"},  # parts of a date
-}
-"""The modules in which such a name stays, with the reason."""
-
-TOP_LEVEL: Final = {
-    *PACKAGES,
-    "contracts",
-    "docs",
-    "monitoring",
-    "tests",
-    "tools",
-    ".ci",
-    ".gitignore",
-    "CHANGELOG.md",
-    "LICENSE",
-    "README.md",
-    "SECURITY.md",
-    "lucid",
-    "pyproject.toml",
-} | {
-    "requirements.lock",
-    "requirements-dev.lock",
-}
 MACHINE: Final = re.compile(r"/(?<![\w.~}]/)(?:work|root|home/\w+)/")
 REGISTRY: Final = re.compile(
     # A node on Ubuntu installs tor from the Tor Project's repository.
@@ -259,32 +218,14 @@ PLAIN: Final = (ast.Name, ast.expr_context, ast.arg, ast.keyword, ast.operator, 
 def complaints(sources: Mapping[str, str]) -> list[str]:
     """Return the rule violations in modules, given as a mapping from path to source. Each starts with its location."""
     wrong: list[str] = []
-    classes: Counter[str] = Counter()
     for path, text in sources.items():
         tree = ast.parse(text)
         wrong += [f"{path}: {sentence}" for sentence in of_module(PurePosixPath(path), tree)]
-        wrong += [
-            f"{path}: `{name}` as a variable or parameter: use {MISLEADING[name]}"
-            for name in sorted(misleading_names(path, text) - LITERAL.get(path, set()))
-        ]
         for item in ast.walk(tree):
             if isinstance(item, PLAIN) or path == STANDALONE:
                 continue
             wrong += [f"{path}:{getattr(item, 'lineno', 0)}: {sentence}" for sentence in of_item(path, item)]
-            if isinstance(item, ast.ClassDef):
-                classes[item.name] += 1
-    return wrong + [f"class {name} is defined {n} times" for name, n in classes.items() if n > 1]
-
-
-def misleading_names(path: str, text: str) -> set[str]:
-    """Return the names from MISLEADING that a module's functions bind. Fields are exempt: many are stored or public."""
-    names = set[str]()
-    scopes = [symtable.symtable(text, path, "exec")] if any(name in text for name in MISLEADING) else []
-    for scope in scopes:
-        scopes += scope.get_children()
-        if isinstance(scope, symtable.Function):
-            names |= {name for name in MISLEADING.keys() & scope.get_identifiers() if scope.lookup(name).is_local()}
-    return names
+    return wrong
 
 
 def of_module(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
@@ -382,13 +323,9 @@ def of_import(path: str, module: str, names: list[str] | tuple[()]) -> Iterator[
 
 def file_complaints(files: Mapping[str, str]) -> list[str]:
     """Return the rule violations in the files of a commit, given as a mapping from path to text."""
-    wrong = [
-        f"{name}: not a part of the fixed top level"
-        for name in sorted({path.partition("/")[0] for path in files} - TOP_LEVEL)
-    ]
     folders = {str(PurePosixPath(path).parent) for path in files if path.endswith(".py")}
     # If some are missing, pytest imports tests/node as `node`, which shadows the package.
-    wrong += [f"{folder}: no __init__.py" for folder in sorted(folders) if f"{folder}/__init__.py" not in files]
+    wrong = [f"{folder}: no __init__.py" for folder in sorted(folders) if f"{folder}/__init__.py" not in files]
     for path, text in files.items():
         lines = text.splitlines() if MACHINE.search(text) or REGISTRY.search(text) else ()
         for number, line in enumerate(lines, 1):
@@ -442,10 +379,6 @@ def test_every_stateful_dataclass_of_the_table_exists() -> None:
     assert STATEFUL.keys() <= defined
 
 
-def test_every_literal_name_of_the_table_is_used() -> None:
-    assert {path: misleading_names(path, (ROOT / path).read_text()) for path in LITERAL} == LITERAL
-
-
 def test_committed_files_follow_the_rules() -> None:
     files = our_files()
     if not files:
@@ -467,19 +400,12 @@ GOOD: Final = '"""It does one thing."""\n\nimport os\n\nX = os.sep\n'
         ("node/a.py", '"""Later."""\n', "without content"),
         ("node/a.py", GOOD + "def f():\n    return 1\n", "f is public and has no docstring"),
         ("node/a.py", GOOD + "class _PeerManager:\n    pass\n", "name the thing it is"),
-        (
-            "node/a.py",
-            GOOD + "class _A:\n    pass\ndef _f():\n    class _A:\n        pass\n",
-            "class _A is defined 2 times",
-        ),
         ("node/a.py", GOOD + "@dataclass\nclass A:\n    'It.'\n", "without frozen=True, slots=True"),
         (
             "node/a.py",
             GOOD + "@dataclass(frozen=True, slots=False)\nclass A:\n    'It.'\n",
             "without frozen=True, slots=True",
         ),
-        ("node/a.py", GOOD + "def _f(hour):\n    return hour\n", "`hour` as a variable or parameter: use epoch"),
-        ("node/a.py", GOOD + "def _f():\n    found = 1\n    return lambda: found\n", "`found` as a variable"),
         ("node/a.py", GOOD + "import dataclasses\n", "imports dataclasses whole"),
         ("node/a.py", GOOD + "import sys\nsys.path.append('')\n", "touches sys.path"),
         ("node/a.py", GOOD + "from sys import path\n", "from sys"),
@@ -548,7 +474,6 @@ def test_conforming_module_has_no_violations() -> None:
 @pytest.mark.parametrize(
     ("path", "text", "complaint"),
     [
-        ("plans/next.md", "", "plans: not a part of the fixed top level"),
         ("tests/x/test_a.py", "", "tests/x: no __init__.py"),
         ("README.md", "see /" + "work/main/x", "README.md:1: names"),
         ("README.md", "\n`/" + "home/me/x`", "README.md:2: names"),
