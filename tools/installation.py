@@ -57,8 +57,9 @@ def uninstall(directory: str, packages: str, *, is_root: bool) -> None:
         *(RUN / name for name in ("npm", "mongodb", "xpra", "lock", "setup.lock")),
     ):
         remove(path)
-    with suppress(OSError):
-        RUN.rmdir()
+    for folder in (RUN, ROOT / "build"):
+        with suppress(OSError):  # it has other contents, or does not exist
+            folder.rmdir()
     if RUN.exists():
         report(f"recordings made by `./lucid run` remain in {RUN}")
     _report_data_directory(Path(os.environ.get("LUCID_HOME") or os.path.expanduser("~/.lucid")))

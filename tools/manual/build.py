@@ -30,7 +30,7 @@ def source_files() -> list[Path]:
 def build_manual(output: Path = OUTPUT) -> None:
     """Build the pages, unless they are up to date. Raises CalledProcessError, and then keeps the earlier ones."""
     output.parent.mkdir(parents=True, exist_ok=True)
-    with (output.parent / ".manual.lock").open("wb") as lock:
+    with (HERE / "conf.py").open("rb") as lock:  # tests and packages may build at the same time
         fcntl.flock(lock, fcntl.LOCK_EX)
         digest, stamp = _digest(), output / _STAMP
         if stamp.exists() and stamp.read_text(encoding="ascii") == digest:
