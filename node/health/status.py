@@ -37,7 +37,7 @@ from node.exits import CommandError
 from node.files.failures import load_failures
 from node.files.state_file import DamagedFileError
 from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
-from node.health.upkeep_catalog import UPKEEP
+from node.health.upkeep import JOBS
 from node.health.waiting.calls import WaitingList
 from node.health.waiting.listing import waiting_list
 from node.home.data_directory import Home
@@ -441,7 +441,7 @@ def stored_status(home: Home, backups: KnownBackups | None = None) -> StoredStat
 
 def failed_work(home: Home) -> dict[str, str]:
     """Return the reported failures, those of upkeep, and a missing replica disk that no daemon has reported."""
-    failures = load_failures(home.path) | upkeep_problems(home, UPKEEP.jobs, wall_ms())
+    failures = load_failures(home.path) | upkeep_problems(home, JOBS, wall_ms())
     if DISK_FAILURE not in failures and os.path.exists(home.network) and (problem := find_missing_disk(home)):
         failures[DISK_FAILURE] = problem
     return failures

@@ -1,16 +1,21 @@
-"""The job of upkeep that runs the health monitor."""
+"""Every job of upkeep, including the health check.
+
+The monitor reports on these jobs, so it is not imported here: the catalogue passes it to its job.
+"""
 
 from typing import Final
 
 from node.alerts.rules import MINUTE_MS
+from node.backup.upkeep import BACKUP, DRILL, ERASURE, FULL_DRILL, READ_BACK
 from node.files.failures import clear_failure
+from node.search.upkeep import INDEX
+from node.sessions.archive.upkeep import COLLECTION, DELIVERY
+from node.sessions.upkeep import RECOVERY, RETENTION, STAMPING, SURVEY
 from node.upkeep.declaration import JobContext, UpkeepJob, UpkeepOutcome
 
 
 def _check_health(context: JobContext) -> UpkeepOutcome:
-    from node.health.monitor import check_once
-
-    check_once(context.home, context.now())
+    context.check_health(context.home, context.now())
     clear_failure(context.home.path, "health")
     return UpkeepOutcome()
 
@@ -29,3 +34,19 @@ HEALTH: Final = UpkeepJob(
     patience_ms=None,
     is_monitor=True,
 )
+JOBS: Final = (
+    SURVEY,
+    RECOVERY,
+    RETENTION,
+    STAMPING,
+    BACKUP,
+    ERASURE,
+    DRILL,
+    FULL_DRILL,
+    READ_BACK,
+    DELIVERY,
+    COLLECTION,
+    INDEX,
+    HEALTH,
+)
+"""In the order of precedence."""

@@ -1,14 +1,12 @@
-"""Every job of upkeep, for the hosts and `status`. As a program, it runs one of them (node/upkeep/job_child)."""
+"""What the hosts of upkeep run. As a program, it runs one job (node/upkeep/job_child)."""
 
 import sys
 from typing import Final
 
-from node.backup.upkeep import BACKUP, DRILL, ERASURE, FULL_DRILL, READ_BACK
+from consensus.ids import Millis
 from node.files.state_file import FileChecks
-from node.health.upkeep import HEALTH
-from node.search.upkeep import INDEX
-from node.sessions.archive.upkeep import COLLECTION, DELIVERY
-from node.sessions.upkeep import RECOVERY, RETENTION, STAMPING, SURVEY
+from node.health.upkeep import JOBS
+from node.home.data_directory import Home
 from node.upkeep.declaration import UpkeepCatalog
 from node.upkeep.job_child import run_job
 from pipeline.programs import enter
@@ -20,24 +18,17 @@ def _file_checks() -> FileChecks:
     return BACKUP_CHECKS
 
 
+def _check_health(home: Home, now: Millis) -> None:
+    from node.health.monitor import check_once  # only the job's process needs it
+
+    check_once(home, now)
+
+
 UPKEEP: Final = UpkeepCatalog(
-    jobs=(
-        SURVEY,
-        RECOVERY,
-        RETENTION,
-        STAMPING,
-        BACKUP,
-        ERASURE,
-        DRILL,
-        FULL_DRILL,
-        READ_BACK,
-        DELIVERY,
-        COLLECTION,
-        INDEX,
-        HEALTH,
-    ),
+    jobs=JOBS,
     program=__name__,
     file_checks=_file_checks,
+    check_health=_check_health,
 )
 
 if __name__ == "__main__":

@@ -24,8 +24,7 @@ from node.health.calls import DaemonStatus
 from node.health.finality import adoption_findings, is_stalled
 from node.health.isolation import reaches_no_member
 from node.health.status import NodeStatus
-from node.health.upkeep import HEALTH
-from node.health.upkeep_catalog import UPKEEP
+from node.health.upkeep import HEALTH, JOBS
 from node.health.waiting.calls import WaitingCode
 from node.health.waiting.listing import waiting_list
 from node.home import data_directory
@@ -140,7 +139,7 @@ def remembered_findings(home: Home) -> list[Finding]:
 
 def name_backup_work(findings: list[tuple[str, Finding]], failed_work: Mapping[str, str]) -> list[tuple[str, Finding]]:
     """Give the failed jobs that work on backups a code of their own, which has its own advice."""
-    messages = {failed_work.get(activity_for("upkeep", job.name)) for job in UPKEEP.jobs if job.lane == BACKUP_LANE}
+    messages = {failed_work.get(activity_for("upkeep", job.name)) for job in JOBS if job.lane == BACKUP_LANE}
     if any(finding.code == "backup.failed" for _, finding in findings):
         repeated = failed_work.get(activity_for("upkeep", BACKUP.name))
         findings = [(name, finding) for name, finding in findings if finding.mend != repeated]

@@ -4,7 +4,7 @@ import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from node.exits import UnavailableError, UsageError
@@ -38,9 +38,6 @@ from pipeline.proofs.unsealed_loss import describe_unsealed_loss
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
-
-if TYPE_CHECKING:
-    from node.proofs.verify import VerifyRequest
 
 _PIECE: Final = 1 << 20
 _PARTS: Final = frozenset(part_names(PARTS_MAX))
@@ -76,12 +73,18 @@ class ExhibitVerdict:
         return {"matches": matches, "video_sha256": self.video_sha256, "not_compared": self.not_compared, **covered}
 
 
+class ExhibitCheck(NamedTuple):
+    """The exhibit to verify, and what opens it."""
+
+    name: str
+    passphrase_file: str | None
+    accepts_excerpt: bool
+
+
 def verify_exhibit(
-    request: "VerifyRequest", home: Home, check_times: Callable[[Verdict], VerificationResult], progress: StageProgress
+    request: ExhibitCheck, home: Home, check_times: Callable[[Verdict], VerificationResult], progress: StageProgress
 ) -> tuple[VerificationResult, ExhibitVerdict]:
     """Verify an exhibit, which is valid only if all its files were compared. Blocks; raises CommandError."""
-    if request.seen or request.with_keys:
-        raise UsageError(f"{request.name} is an exhibit: unpack it, and use --seen and --with-keys on its {PROOF}")
     try:
         with open_exhibit(request.name) as given:
             checks, verdict = _verify(given, request, home, check_times, progress)
@@ -116,7 +119,7 @@ def _version_of(given: GivenExhibit) -> int:
 
 def _verify(
     given: GivenExhibit,
-    request: "VerifyRequest",
+    request: ExhibitCheck,
     home: Home,
     check_times: Callable[[Verdict], VerificationResult],
     progress: StageProgress,
@@ -125,7 +128,7 @@ def _verify(
         return replace(checks, verdict=replace(checks.verdict, faults=faults))
 
     version = _version_of(given)
-    sealed = read_excerpt(given.proof) if request.excerpt and is_excerpt(given.proof) else None
+    sealed = read_excerpt(given.proof) if request.accepts_excerpt and is_excerpt(given.proof) else None
     proof = sealed.records if sealed else _verify_proof(given)
     lost = describe_unsealed_loss(proof) if version > 1 and not sealed else None
     checks = check_times(replace(proof, faults=()) if lost else proof)

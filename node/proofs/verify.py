@@ -24,7 +24,7 @@ from node.sessions.onchain.voter_list import load_trusted_voters
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.text import value_parsers
 from node.text.request_fields import check_choices, check_field, check_type
-from pipeline.exhibits.names import exhibit_directory
+from pipeline.exhibits.names import PROOF, exhibit_directory
 from pipeline.proofs.bundle import NO_SIGNER, ONLY_EXCERPT, Fault, Verdict
 from pipeline.proofs.fingerprint import is_signer, parse_signer
 from pipeline.proofs.packaging import Unpacked
@@ -229,9 +229,12 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
     exhibit = None
     packaging: Packaging | None
     if names_exhibit(request.name) and not runs_in_browser(request.name):
-        from node.proofs.exhibit_check import verify_exhibit  # loads the key handling and the video code
+        from node.proofs.exhibit_check import ExhibitCheck, verify_exhibit  # loads the keys' and the video's code
 
-        checks, exhibit = verify_exhibit(request, home, check, progress)
+        if request.seen or request.with_keys:
+            raise UsageError(f"{request.name} is an exhibit: unpack it, and use --seen and --with-keys on its {PROOF}")
+        wanted = ExhibitCheck(request.name, request.passphrase_file, request.excerpt)
+        checks, exhibit = verify_exhibit(wanted, home, check, progress)
         packaging = Packaging(request.name, (), exhibit.problem, exhibit.is_excerpt)
     elif Path(request.name).is_file():
         with open_bundle_file(request.name) as (name, file):

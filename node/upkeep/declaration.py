@@ -68,6 +68,7 @@ class JobContext:
     home: Home
     keys: Callable[[], "Secrets"]
     file_checks: Callable[[], FileChecks]
+    check_health: Callable[[Home, Millis], None]
     now: Callable[[], Millis] = wall_ms
     progress: Callable[[int, int], None] = lambda _done, _total: None
     has_own_process: bool = False
@@ -140,6 +141,7 @@ class UpkeepCatalog:
     program: str
     """The module that passes this catalogue to `run_job` (node/upkeep/job_child) when it is run."""
     file_checks: Callable[[], FileChecks]
+    check_health: Callable[[Home, Millis], None]
 
 
 def modified(path: Path) -> int:

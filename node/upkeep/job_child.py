@@ -39,7 +39,13 @@ def run_job(catalog: UpkeepCatalog, folder: str, name: str, fd: str = "") -> int
             send(ChildProgress(done, total))
 
     def work() -> int:
-        send(job.run(JobContext(home, keys, catalog.file_checks, progress=progress, has_own_process=True)))
+        send(
+            job.run(
+                JobContext(
+                    home, keys, catalog.file_checks, catalog.check_health, progress=progress, has_own_process=True
+                )
+            )
+        )
         return DONE
 
     code = entrypoint.run(work, lambda error: send(UpkeepOutcome(str(error))), [home.path])

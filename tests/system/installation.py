@@ -52,7 +52,7 @@ import os, sys
 
 if {"run", "serve"} & {*sys.orig_argv}:
     from node.daemon.features import network_features, payout_features
-    from node.health.upkeep_catalog import BACKUP, HEALTH, RETENTION, STAMPING, SURVEY
+    from node.health.upkeep import BACKUP, HEALTH, RETENTION, STAMPING, SURVEY
     from node.network_spec.network_file import TIMINGS, Mode, Timing
     from node.sessions.deletions import retention
     from node.sessions.storage import offload

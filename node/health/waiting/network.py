@@ -6,7 +6,6 @@ from consensus.ids import Address, Millis
 from node.chain.pool_calls import PoolOverview
 from node.chain.voting.governance_calls import ProposalRow
 from node.health.finality import name_members
-from node.health.voter_changes import member_title
 from node.health.waiting.calls import WaitingCode, WaitingItem, waiting_item
 from node.home.peer_names import ID_DIGITS
 from node.network_spec.calls import MemberList
@@ -69,10 +68,8 @@ def endorsement_items(known: MemberList) -> Iterator[WaitingItem]:
         )
         for voters, wish, verb in requests:
             if voters and me not in (*voters, row["node"]):
-                asking = name_members(finality, voters)
-                message = (
-                    f"{asking} asked to {wish.format(member_title(row))}; this needs your endorsement if you agree"
-                )
+                asking, member = name_members(finality, voters), name_members(finality, [row["node"]])
+                message = f"{asking} asked to {wish.format(member)}; this needs your endorsement if you agree"
                 command = f"lucid-node network {verb} {row['node'][:ID_DIGITS]}"
                 yield waiting_item(WaitingCode.ENDORSE, f"{verb} {row['node']}", message, command, row.get("lapses"))
 

@@ -26,7 +26,7 @@ def run_pass(
     skip: Collection[UpkeepJob] = (),
 ) -> dict[UpkeepJob, UpkeepOutcome]:
     """Run each due job once in this process, unless another is the host. The store must not be open in it."""
-    context = JobContext(home, lambda: secrets, UPKEEP.file_checks, now)
+    context = JobContext(home, lambda: secrets, UPKEEP.file_checks, UPKEEP.check_health, now)
     outcomes = dict[UpkeepJob, UpkeepOutcome]()
     with closing(HostLock(home, host)) as lock:
         if not lock.claim():
