@@ -1,6 +1,6 @@
 """The consensus parameters that a genesis fixes, and the constants that all networks share.
 
-Source: docs/internals/protocol.md §1 to §7. docs/reference/simulation-results.md says how they were tested. In
+Source: docs/internals/protocol.md §1 to §7. docs/internals/measurements/simulations.md tests them. In
 fields, `hour` means
 epoch and `month` means payout period.
 """

@@ -162,7 +162,7 @@ def test_long_tests_can_be_imported_and_find_their_fixtures():
 @pytest.mark.parametrize(
     ("source", "existing"),
     [
-        ("ROOT / 'docs/NAME.md'", "performance"),
+        ("ROOT / 'docs/NAME.md'", "README"),
         ("'tests/test_wheels.py::NAME'", "test_every_declared_dependency_is_locked"),
         ("def test(): from node.cli import NAME", "main"),
         ("from node import cli; cli.NAME()", "main"),

@@ -5,7 +5,7 @@ measures lost and delayed messages, and how many slots of honest meshes the Sybi
 
 The setups follow the evaluation's configurations (libp2p/gossipsub-hardening, 2020) in join times, connections and
 dropped messages. `nodes` counts the honest nodes, and Sybils are added as a percentage of them.
-docs/reference/simulation-results/peers.md
+docs/internals/measurements/simulations.md
 lists the differences: a lower message rate, no IP addresses (P6 does not apply over Tor), and Lucid's own limits and
 scores.
 

@@ -11,7 +11,7 @@ Three effects are added:
 * A shock removes each node with the same probability, at once.
 * A new chunk can be placed on dishonest nodes. That risk occurs once, so the result applies to a chunk's first year.
 
-docs/reference/simulation-results/storage.md compares the formula with counted losses.
+docs/internals/measurements/simulations.md compares the formula with counted losses.
 """
 
 from collections import defaultdict

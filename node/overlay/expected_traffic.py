@@ -21,12 +21,12 @@ from node.overlay.replica_protocol.limits import ReplicateLimits
 from node.overlay.replicas import sampling
 
 CHUNK_BYTES: Final = 2_600_000
-"""The size of a typical sealed chunk: an hour of office work takes 65 MB (docs/performance.md) in 25 chunks."""
+"""A typical sealed chunk: an hour of office work takes 65 MB (docs/internals/measurements.md) in 25 chunks."""
 MONTH_MS: Final = 365 * 86_400_000 // 12
 TURNOVER: Final = 0.56
 """The share of its stored data that a node receives each month as new and repaired replicas.
 
-This is the result for the default network of `lucid-netsim what-if`; see docs/reference/simulation-results.md.
+This is the result for the default network of `lucid-netsim what-if`; see docs/internals/measurements/simulations.md.
 """
 PEER_BYTES: Final = 28_000_000
 """A month of blocks, votes and keep-alives for each peer in a small network (`./lucid bench club`)."""

@@ -2,7 +2,7 @@
 
 An entry may contain an API key, also in its URL's path, so no message repeats more of it than the host.
 
-Source: docs/reference/tron-nodes.md.
+Source: docs/reference/payouts.md, "TRON nodes".
 """
 
 import ipaddress
@@ -127,7 +127,9 @@ def parse_nodes(entries: Sequence[str], source: str = "tron.nodes") -> list[Tron
         )
     nodes = [parse_node(entry, position, source) for position, entry in enumerate(entries, 1)]
     if len({node.url for node in nodes}) < len(nodes):
-        raise UsageError("a TRON node is listed twice, so it would be compared with itself: list a different one")
+        raise UsageError(
+            f"a TRON node is listed twice in {source}, so it would be compared with itself: list a different one"
+        )
     return nodes
 
 

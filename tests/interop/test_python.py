@@ -21,7 +21,7 @@ from tests.system.waiting import awaited, within
 
 pytestmark = pytest.mark.system
 
-PAGE = (ROOT / "docs/reference/libp2p.md").read_text()
+PAGE = (ROOT / "docs/reference/python.md").read_text().partition("## Write another peer\n")[2]
 (PROGRAM,) = re.findall(r"```python\n(.*?)```", PAGE, re.S)
 SHOWN_STATUS, SHOWN_BLOCKS = (PAGE[slice(*command.output)] for command in commands(PAGE))
 TIMING = Timing(slot_s=2, hour_slots=4, era_hours=1_000, month_hours=4_000, rank_ms=100, vote_ms=1_200, window_days=30)

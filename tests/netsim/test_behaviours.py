@@ -17,8 +17,8 @@ from netsim.scenarios import named, recipe
 
 pytestmark = pytest.mark.component
 
-MANUAL = (Path(__file__).parents[2] / "docs/reference/simulations.md").read_text()
-(EXAMPLE,) = re.findall(r"```python\n(.*?)```", MANUAL, re.S)
+MANUAL = (Path(__file__).parents[2] / "docs/reference/simulator.md").read_text()
+EXAMPLE = re.findall(r"```python\n(.*?)```", MANUAL.partition("# Add your own behaviour\n")[2], re.S)[0]
 HEAD = "from netsim.rewards.strategies import Strategy\nclass Mine(Strategy):\n    "
 RUN = ["run", "poot-collude", "--nodes=4", "--minutes=400", "--behaviour=mine.py", "--json"]
 RUN += [f"--option={option}" for option in ("hour_slots=3", "era_hours=3", "report_slots=6", "colluders=2")]

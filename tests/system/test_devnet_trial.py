@@ -41,7 +41,7 @@ node = 1
 at = "87s"
 for_ms = "2s"
 """
-PARTITION = re.search(r"(?s)```toml\n(.*?)```", (ROOT / "docs/reference/devnet.md").read_text())[1]
+PARTITION = re.search(r"(?s)```toml\n(.*?)```", (ROOT / "docs/reference/simulator.md").read_text())[1]
 CUT_S = 90
 RECONNECT_TOLERANCE_S = 60
 """The largest difference in the longest wait. A dial that began during the cut takes up to 45 s to fail."""

@@ -29,7 +29,7 @@ from tests.system.windows import FREERDP
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
-COMMANDS = recipe("docs/reference/access/targets.md", "A Windows PC, a Mac or a server", __file__)
+COMMANDS = recipe("docs/reference/desktops.md", "A Windows PC, a Mac or a server", __file__)
 RDP, VNC, SSH = ["\n".join(COMMANDS[:3]), COMMANDS[3]], COMMANDS[4:6], COMMANDS[6:]
 SECRET = "Xq7-pass"
 SHORTCUTS = (["k", "Return", "ca"], ["k", "Control_R", ""], ["k", "d", "m"], ["k", "F8", ""], ["k", "F4", "a"])

@@ -1,4 +1,4 @@
-"""The walkthrough of docs/reference/network-upgrades.md on a devnet: a proposal made with commands changes when
+"""The walkthrough of docs/reference/voters.md on a devnet: a proposal made with commands changes when
 blocks are published.
 """
 

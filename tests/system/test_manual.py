@@ -90,29 +90,28 @@ PREREQUISITES: Final = {
         display=True,
     ),
     "docs/reference/access.md": Prerequisites((("", INIT),)),
-    "docs/reference/admin-log.md": Prerequisites((("", INIT), ("", RECORD))),
-    "docs/reference/alerts.md": Prerequisites(
-        (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
-    ),
-    "docs/reference/backup-destinations.md": Prerequisites((("", INIT), ("", BACK_UP))),
     "docs/reference/backups.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
     "docs/reference/keys.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
+    "docs/reference/library.md": Prerequisites((("", INIT), ("", RECORD), ("", 'lucid-node label last "Invoice run"'))),
+    "docs/reference/monitoring.md": Prerequisites(
+        (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
+    ),
     "docs/reference/network.md": Prerequisites((("alice", INIT), ("bob", INIT), ("alice", CREATE))),
+    "docs/reference/proofs.md": Prerequisites((("", INIT), ("", RECORD))),
     "docs/reference/recording.md": Prerequisites((("", INIT),), display=True, sound=True),
-    "docs/reference/recovery.md": Prerequisites((("", INIT), ("", RECORD), ("", "rm ~/.lucid/store/data.mdb"))),
-    "docs/reference/restore.md": Prerequisites((("", "lucid-node init"), ("", RECORD), ("", BACK_UP))),
-    "docs/reference/search.md": Prerequisites((("", INIT), ("", RECORD), ("", 'lucid-node label last "Invoice run"'))),
+    "docs/reference/recovery.md": Prerequisites(
+        (("", "lucid-node init"), ("", RECORD), ("", BACK_UP), ("", "rm ~/.lucid/store/data.mdb"))
+    ),
     "docs/reference/sharing.md": Prerequisites(
         (("owner", JOIN), ("guest", JOIN), ("owner", RUN), ("guest", RUN)), display=True, network=True
     ),
-    "docs/reference/sharing/policies.md": Prerequisites((("owner", INIT),)),
-    "docs/reference/simulations.md": Prerequisites(
+    "docs/reference/simulator.md": Prerequisites(
         (("", "lucid-netsim run bootstrap --nodes 10 --minutes 15 --out report"),)
     ),
     "docs/reference/storage.md": Prerequisites((("", INIT), ("", RECORD))),
     "docs/reference/voters.md": Prerequisites((("", JOIN), ("", RUN)), network=True),
     "docs/reference/web.md": Prerequisites(
-        (("", JOIN), ("", RUN), ("", "echo 'staple gun mystery' > ann.passphrase")), network=True
+        (("", JOIN), ("", RECORD), ("", RUN), ("", "echo 'staple gun mystery' > ann.passphrase")), network=True
     ),
 }
 

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.system
 
 ROOT = Path(__file__).parent.parent.parent
 RELEASED = ROOT / "tests" / "released"
-PAGE = (ROOT / "docs/reference/python.md").read_text()
+PAGE = (ROOT / "docs/reference/python.md").read_text().partition("## Use Ethereum tools\n")[0]
 EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE, re.S)
 NAMES = {
     (module, name)

@@ -24,7 +24,7 @@ quotes do no harm. All errors are reported together, with their line numbers; `l
 | --- | --- |
 | `LUCID_HOME` | the data directory, unless `--home` is given |
 | `LUCID_PASSPHRASE_FILE` | a file whose first line is the vault passphrase, unless `--passphrase-file` is given |
-| `LUCID_SUPERVISED` | `1` says that a container or [your own unit](service.md#your-own-unit) starts the node at boot |
+| `LUCID_SUPERVISED` | `1` says that a container or [your own unit](install.md#your-own-unit) starts the node at boot |
 """
 TYPES: Final = {bool: "Boolean", int: "Integer", str: "String"}
 

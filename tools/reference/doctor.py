@@ -9,7 +9,7 @@ from tools.reference._markdown import page, table
 INTRODUCTION: Final = """
 `lucid-node doctor` checks the machine and the data directory, and prints a fix for each problem. It queries the daemon,
 tor's control port and the kernel. Two checks go through Tor, unless you pass `--offline`: that of your
-[TRON nodes](tron-nodes.md#check-your-nodes), and that of the address for [unattended access](access.md). It does
+[TRON nodes](payouts.md#check-your-nodes), and that of the address for [unattended access](access.md). It does
 not show that the Tor network can be reached: [the online check](#the-online-check) does.
 
 Each finding is printed with the meaning and the remedy below, which the web UI and notifications use too. Its details
@@ -55,11 +55,11 @@ check at all; use the command instead.
 | `bucket` | Lists each bucket for backups or chunks. It does not show that writing is allowed. | 60 s |
 | `webhook` | Sends `HEAD /` to the server. The webhook's own path is not requested. | 60 s |
 | `updates` | Downloads and verifies the list of releases. | 60 s |
-| `tron` | Checks each node against [the requirements](tron-nodes.md#check-your-nodes). | 100 s |
+| `tron` | Checks each node against [the requirements](payouts.md#check-your-nodes). | 100 s |
 
 The outside services are tried together. Sharing counts as good up to a round trip of 816 ms and from 1 Mbit/s, because
-a key took about half a second under [those conditions](../performance.md#several-circuits). Your own line carries both
-ends of the test, and a guest's line is not measured.
+a key took about half a second under [those conditions](../internals/measurements.md#several-circuits). Your own line
+carries both ends of the test, and a guest's line is not measured.
 
 The command writes the report to `lucid-check-DATE-TIME.json`, or to the file in `--out`. With `--json` it prints `ok`,
 `findings`, `report` and `report_file`. Send only the report, because the findings name servers and paths. It has these

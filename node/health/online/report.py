@@ -17,7 +17,7 @@ from node.home.settings import Config
 from node.tron.nodes.requirements import REQUIREMENTS
 
 GOOD_ROUND_TRIP_MS: Final = 816
-"""The 95th percentile of the circuits on which a key took about half a second (docs/performance.md)."""
+"""The 95th percentile of the circuits on which a key took about half a second (docs/internals/measurements.md)."""
 GOOD_KBIT_PER_S: Final = 1_000
 """The slowest line that was measured there. Scrolling text needs 880 kbit/s."""
 

@@ -1,6 +1,6 @@
 """Checks a TRON node against what payouts need from it. It only reads.
 
-Source: docs/reference/tron-nodes.md, "Requirements".
+Source: docs/reference/payouts.md, "Requirements".
 """
 
 import time

@@ -40,7 +40,7 @@ def test_estimate_encodes_its_sample_frames_once(monkeypatch: pytest.MonkeyPatch
 
 def test_estimate_for_an_idle_club_matches_the_measurement() -> None:
     total, steady = monthly_bytes(ReplicateLimits(), 3, 0)
-    assert 12 * total == 12 * steady == pytest.approx(2 * 655e6, rel=0.25)  # docs/performance.md
+    assert 12 * total == 12 * steady == pytest.approx(2 * 655e6, rel=0.25)  # docs/internals/measurements.md
 
 
 def test_estimate_for_a_devnet_follows_its_timing_and_the_nodes_own_chunks() -> None:

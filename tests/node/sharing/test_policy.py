@@ -227,7 +227,7 @@ def test_window_name_cannot_inject_a_line_into_description() -> None:
 
 
 def test_example_in_manual_is_a_valid_policy(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs/reference/sharing/policies.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/sharing.md").read_text()
     policy = read(tmp_path, page.partition("```toml\n")[2].partition("```")[0])
     assert (policy.rights, policy.covered, policy.ends) == (
         ("keyboard", "mouse", "paste"),
