@@ -82,6 +82,16 @@ def member_names(home: Home) -> dict[Address, str]:
     return {Address(bytes.fromhex(account)): name for account, name in members.items()}
 
 
+def own_names(home: Home) -> dict[Address, str]:
+    """Return the name that the owner has given to this node, by account, for files that other people read."""
+    owners, names = read_owners(home.payrolls), PeerNames(home.names).all()
+    return {
+        Address(bytes.fromhex(account)): _name_nodes(nodes, names)
+        for account in owners["own"]
+        if names.keys() & (nodes := owners["nodes"].get(account, ()))
+    }
+
+
 def network_names(payouts: Payouts) -> dict[Address, str]:
     """Return the names of the accounts that move a network's money."""
     return dict.fromkeys(payouts.former_routers, "a former payout router") | {

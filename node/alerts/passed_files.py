@@ -7,7 +7,7 @@ import json
 import os
 import re
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from node.control.schema import json_as
 from node.files.failures import reporting_failure
@@ -16,8 +16,13 @@ from node.home.data_directory import Home
 from pipeline import durable
 
 UPGRADE: Final = "upgrade"
-"""The name of the note on a proposal for the network. Each other note is named by the ID of its last transaction."""
-_NAME: Final = re.compile(f"{UPGRADE}|[0-9a-f]{{64}}")
+REVISION: Final = "revision"
+NETWORK_NOTES: Final = (UPGRADE, REVISION)
+"""The names of the notes on a proposal for the network, and on a network file that this node has yet to install.
+
+Each other note is named by the ID of its last transaction.
+"""
+_NAME: Final = re.compile("|".join((*NETWORK_NOTES, "[0-9a-f]{64}")))
 
 
 class PassedFile(TypedDict):
@@ -32,6 +37,7 @@ class PassedFile(TypedDict):
     """Those of the others who can."""
     noted: int
     expires: int
+    changes_signers: NotRequired[bool]
 
 
 PASSED_FILE: Final = StateFile(

@@ -131,8 +131,8 @@ class Daemon(DaemonContext):
             self._features.append(TreasuryWatchFeature(self, payouts, chain.payrolls, tron, requests.book))
             if tron is not None and self.tron is not None:
                 self._features.append(PayoutFeature(self, payouts, chain.payrolls, tron, requests.book))
-        if self.tron is None:
-            refuse_treasury_calls(self.control)
+        if self.tron is None or payouts is None:
+            refuse_treasury_calls(self.control, has_tron_nodes=self.tron is not None)
         self._features.append(AnchoringFeature(self, self.chain, self.anchoring))
         self._features.append(requests)
 

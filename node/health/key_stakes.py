@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, TypedDict
 
+from consensus.rewards.revenue import PAYABLE_MIN
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.calls import STATUS
@@ -24,7 +25,10 @@ class KeyStake(TypedDict):
     """One thing that depends on a key of this node."""
 
     subject: str
-    """`usdt`, `trx`, `due`, `lucid`, `signer`, `compliance`, `pauser`, `founder` or `unknown`, and any account."""
+    """Its kind, followed by any account.
+
+    The kinds are `usdt`, `trx`, `due`, `carried`, `lucid`, `signer`, `compliance`, `pauser`, `founder` and `unknown`.
+    """
     message: str
     command: str | None
     """The remedy."""
@@ -96,7 +100,7 @@ def view_stakes(view: TreasuryView) -> Iterator[KeyStake]:
 
 
 def _money(holdings: OwnHoldings, *, is_current: bool) -> Iterator[KeyStake]:
-    account, due, to = holdings["account"], holdings["due"], holdings["to"]
+    account = holdings["account"]
     options = "--to ADDRESS" if is_current else f"--from {account} --to ADDRESS"
     if usdt := holdings["usdt"]:
         yield _stake(
@@ -105,14 +109,31 @@ def _money(holdings: OwnHoldings, *, is_current: bool) -> Iterator[KeyStake]:
     if sun := holdings["sun"]:
         message = f"{account} holds {format_amount(sun)} TRX; withdraw them last, and unstake any that are staked"
         yield _stake(f"trx {account}", message, f"lucid-node withdraw all trx {options}")
-    if due is None:
+    if holdings["due"] is None:
         yield _stake(f"due {account}", f"the amounts due to {account} could not be calculated", "lucid-node earnings")
-    elif due and to is not None:
-        message = f"{format_amount(due)} USDT are due to {account}, and will be paid to {to} even without this node"
-        yield _stake(f"due {account}", message, None, is_at_risk=False)
-    elif due:
-        message = f"{format_amount(due)} USDT are due to {account}, and will be paid to that account"
-        yield _stake(f"due {account}", message, "lucid-node payout set-address ADDRESS" if is_current else _EXPORT)
+    elif holdings["due"]:
+        yield from _amounts_due(holdings["due"], holdings, is_current=is_current)
+
+
+def _amounts_due(due: int, holdings: OwnHoldings, *, is_current: bool) -> Iterator[KeyStake]:
+    account, to, carried, minimum = holdings["account"], holdings["to"], holdings["carried"], holdings["minimum"]
+    owed = f"{format_amount(due)} USDT are due to {account}"
+    if to is None:
+        remedy = "lucid-node payout set-address ADDRESS" if is_current else _EXPORT
+        yield _stake(f"due {account}", f"{owed}, and payments go to that account", remedy)
+    else:
+        yield _stake(
+            f"due {account}", f"{owed}, and payments go to {to} even without this node", None, is_at_risk=False
+        )
+    if not 0 < carried < minimum:
+        return
+    message = f"{format_amount(carried)} USDT of that are not paid until they have grown to {format_amount(minimum)}"
+    share = max(1, -(-holdings["reference_fee"] * 100 // carried))
+    if is_current and carried >= PAYABLE_MIN and share <= 100:
+        message += f", unless you accept that the fee takes up to {share} % of them"
+        yield _stake(f"carried {account}", message, f"lucid-node payout set-fee-share {share}")
+    else:
+        yield _stake(f"carried {account}", message, None, is_at_risk=False)
 
 
 def _unknown(problem: str, checked: int | None = None) -> KeyStake:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from consensus.params import RULES_3
 from consensus.signing import KeyPair
+from node.alerts.passed_files import REVISION, PassedFile, note_passed
 from node.exits import UsageError
 from node.files.output_files import output
 from node.home.data_directory import Home
@@ -31,6 +32,7 @@ from pipeline.clock import wall_ms
 if TYPE_CHECKING:
     from node.network_spec.adoption import StoredChain
 
+_REMINDER_MS: Final = 30 * 24 * 3_600_000
 _BY_VOTERS: Final = "a voter proposes new ones with `lucid-node network upgrade --bootstrap NODE@MULTIADDR`"
 
 
@@ -67,13 +69,16 @@ def install_own_revision(home: Home, revision: FetchedNetwork, name: str) -> boo
     """Install what this node has just signed, so that its next change builds on it, and return whether it did.
 
     A revision that changes more than the bootstrap nodes waits for `network update`, because payout accounts, for
-    example, cannot be taken back. Raises CommandError.
+    example, cannot be taken back. `status` reminds the owner of it. Raises CommandError.
     """
     held, terms = joined_network(home), revision.terms
     if held is None:
         return False
     expected = replace(held, sequence=terms.sequence, issued=terms.issued, bootstrap=terms.bootstrap)
     if unamended(terms) != unamended(expected):
+        now = wall_ms()
+        note = PassedFile(file=name, group="network", signers=[], missing=[], noted=now, expires=now + _REMINDER_MS)
+        note_passed(home, REVISION, note)
         return False
     install_revision(home, FetchedNetwork(*with_amendment(revision.signed, held)), name)
     return True

@@ -53,6 +53,7 @@ PLAIN_VALUES: Final = {
         "pid",
         "grant['number']",
         "period",
+        "key_stakes: share",
         "batch.month",
         "page.month",
         "terms.adoption.era",
@@ -62,6 +63,7 @@ PLAIN_VALUES: Final = {
         "os.getgid()",
     },
     "Lucid's own words": {
+        "finding.code",
         *("version('lucid-node')", "NAME.removesuffix('.service')", "self.prog", "mode.name.lower()", "right", "verb"),
         *("cloud_init: unpack", "share_terminal: line", "keys: command", "signing: group"),
     },

@@ -9,7 +9,8 @@ import pytest
 
 from consensus.ids import Millis
 from consensus.records import pack
-from node.alerts.passed_files import UPGRADE, note_passed
+from consensus.rewards.revenue import USDT
+from node.alerts.passed_files import REVISION, UPGRADE, note_passed
 from node.alerts.rules import DAY_MS, HOUR_MS, evaluate_rules
 from node.chain.voting.governance import ProposalState
 from node.cli import parser
@@ -40,6 +41,7 @@ ACCOUNTS = dict(
 ADDRESSES = {member: format_address(account) for member, account in ACCOUNTS.items()}
 PARSER = parser()
 SIGNING = ["ann", "bob", "carol"]
+NO_MONEY = {"usdt": 0, "sun": 0, "due": 0, "carried": 0, "minimum": 120 * USDT, "reference_fee": 6 * USDT}
 
 
 def view_of(member, elected=SIGNING, own=(), **on_tron):
@@ -51,7 +53,7 @@ def view_of(member, elected=SIGNING, own=(), **on_tron):
         "change_due": None,
         "usdt": 0,
         "sun": 0,
-        "own": [{"account": ADDRESSES[member], "usdt": 0, "sun": 0, "due": 0, "to": None} | dict(own)],
+        "own": [{"account": ADDRESSES[member], "to": None} | NO_MONEY | dict(own)],
     }
     return {
         "treasury": format_address(PAYOUTS.treasury),
@@ -78,7 +80,7 @@ def batch(home, *signers, is_attested=True, lasts_ms=HOUR_MS):
     (home.inbox / "3.batch").write_bytes(pack(BatchFile(NETWORK, made, approvals)))
 
 
-def passed(home, *signers, name="ab" * 32):
+def passed(home, *signers, name="ab" * 32, changes_signers=False):
     note = {
         "file": "move.order",
         "group": "treasury",
@@ -86,6 +88,7 @@ def passed(home, *signers, name="ab" * 32):
         "missing": [ADDRESSES[signer] for signer in SIGNING if signer not in signers],
         "noted": wall_ms() + 1_000,
         "expires": wall_ms() + HOUR_MS,
+        "changes_signers": changes_signers,
     }
     note_passed(home, name, note)
 
@@ -122,6 +125,7 @@ STATES = {
     "file signed once": (lambda home: passed(home, "ann"), {}, "signatures.missing", ["bob", "carol"]),
     "file signed twice": (lambda home: passed(home, "ann", "bob"), {}, "signatures.missing", EVERYONE),
     "upgrade proposed": (lambda home: passed(home, name=UPGRADE), {}, "signatures.missing", []),
+    "network file written": (lambda home: passed(home, name=REVISION), {}, "revision.install", EVERYONE),
     "leaving with a role": (lambda home: home.leaving.touch(), {}, "leaving.key_in_use", [*SIGNING, "officer"]),
 }
 ON_CHAIN = {"proposal.vote", "proposal.pending", "proposal.execute", "admission.endorse", "pool.pending"}
@@ -152,7 +156,7 @@ def alerts_of(item):
 
 
 def test_the_tests_visit_every_code():
-    assert {code for _, _, code, _ in STATES.values()} | ON_CHAIN | {"revision.install"} == {*WaitingCode}
+    assert {code for _, _, code, _ in STATES.values()} | ON_CHAIN == {*WaitingCode}
 
 
 @pytest.mark.parametrize("state", STATES)
@@ -183,6 +187,21 @@ def test_reminder_of_an_upgrade_ends_with_the_next_network_file(tmp_path):
     passed(home, name=UPGRADE)
     os.utime(home.network, (0, wall_ms() / 1000 + 60))
     assert listed(home) == []
+
+
+def test_nobody_is_asked_for_a_step_that_is_impossible_or_done(tmp_path):
+    successor, signer = (home_of(tmp_path, member, elected=["ann", "carol", "dave"]) for member in ("dave", "ann"))
+    due(successor)
+    assert [item["code"] for item in listed(successor)] == ["signers.pending", "signers.no_tron"]
+    passed(signer, changes_signers=True)
+    assert [item["code"] for item in listed(signer)] == ["signatures.missing"]
+
+
+def test_list_says_when_tron_has_stopped_answering(tmp_path):
+    home = home_of(tmp_path, "ann")
+    store_view(home, view_of("ann") | {"problem": "TRON did not answer in time"})
+    (unknown,) = waiting_list(home, has_daemon=False)["waiting_unknown"]
+    assert unknown.endswith("TRON did not answer in time")
 
 
 def test_earlier_periods_on_hold_share_an_entry(tmp_path):
@@ -309,3 +328,12 @@ def test_stakes_follow_the_role_and_say_what_is_unknown(tmp_path):
         "lucid-node wallet signers --out FILE"
     ]
     assert [stake["subject"] for stake in key_stakes(home_with_payouts(tmp_path / "new", PAYOUTS))] == ["unknown"]
+
+
+@pytest.mark.parametrize(("usdt", "share"), [(70, 9), (10, 60), (9, None)])
+def test_amount_below_the_minimum_is_not_promised_and_names_the_fee_share_that_releases_it(tmp_path, usdt, share):
+    home = home_of(tmp_path, "dave", own={"due": usdt * USDT, "carried": usdt * USDT, "to": ADDRESSES["bob"]})
+    (stake,) = [stake for stake in key_stakes(home) if stake["subject"].startswith("carried")]
+    assert f"{usdt} USDT of that are not paid until they have grown to 120" in stake["message"]
+    assert stake["command"] == (share and f"lucid-node payout set-fee-share {share}")
+    assert stake["is_at_risk"] is (share is not None)

@@ -113,7 +113,7 @@ async def test_members_replace_a_signer_pay_a_period_and_one_leaves_with_all_the
     async with tron_chain(tmp_path / "tron") as chain, running_club(chain, 4, "--payroll", "2") as club:
         nodes = [(await club.run(member, "status"))["node"] for member in MEMBERS]
         for member in MEMBERS:
-            for other in {*MEMBERS} - {member}:
+            for other in MEMBERS:
                 await club.run(member, "name", nodes[other], NAMES[other])
         await replace_bob_with_dave(club)
         await club.earn(chain, 20_000 * USDT)
@@ -136,6 +136,6 @@ async def test_members_replace_a_signer_pay_a_period_and_one_leaves_with_all_the
         rows = [*csv.DictReader(Path("books.csv").read_text().splitlines())]
         paid = {row["txid"]: -Decimal(row["usdt"]) * USDT for row in rows if row["kind"] == "payouts"}
         assert paid == {payment["txid"]: payment["amount"] for payment in payments}
-        assert {row["member"] for row in rows if row["kind"] == "payouts"} == {"Ann", "Bob", "this node", "Dave"}
+        assert {row["member"] for row in rows if row["kind"] == "payouts"} == {"Ann", "Bob", "Carol", "Dave"}
         held = [await read_balance(chain.client, chain.usdt, account) for account in club.payouts.own_addresses]
         assert [Decimal(row["usdt"]) * USDT for row in rows if row["kind"] == "closing"] == [sum(held)]

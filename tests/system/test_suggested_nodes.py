@@ -8,13 +8,16 @@ import pytest
 import trio
 
 from consensus.rewards.revenue import USDT
+from node.control.client import ask
 from node.exits import USAGE
 from node.network_spec.membership import load
 from node.network_spec.network_file import stages_of, suggested_nodes
+from node.payouts.multisig.treasury_view import TREASURY_VIEW
 from node.payouts.payrolls.due_file import DUE_PERIODS
 from node.testbed.payout_demo import PRICE
 from node.tron.addresses import format_address
 from node.tron.reader import read_balance
+from node.web.payout_pages.payouts import payouts as payouts_page
 from tests.audit_programs import ROOT, write_program
 from tests.node.payouts.payer import PEOPLE
 from tests.system.homes import poll_until
@@ -37,6 +40,9 @@ async def test_volunteer_sees_the_pay_and_receives_it_without_tron_nodes(tmp_pat
             await club.start(0, chain)
             keys = ("--usdt", format_address(chain.usdt), "--signer", *accounts, "--compliance", accounts[0])
             await club.run(0, "payout", "setup", *keys, "--payroll", 2, "--suggest-nodes", chain.url, "--out", file)
+            assert [item["code"] for item in (await club.run(0, "status"))["waiting"]] == ["revision.install"]
+            early = await club.run(0, "payout", "prepare", 0, "--trx-price", PRICE, "--distribute", expected=USAGE)
+            assert "network update" in early["error"]
             for at in NODES:
                 await club.run(at, "network", "update", file)
                 await club.start(at, chain._replace(url="") if at == VOLUNTEER else chain)
@@ -52,6 +58,9 @@ async def test_volunteer_sees_the_pay_and_receives_it_without_tron_nodes(tmp_pat
             assert [(row["due"], row["paid"]) for row in rows if row["month"] == period] == [(due, None)]
             assert (await club.run(VOLUNTEER, "wallet"))["usdt"] == 0
             await awaited("the period among those due", lambda: DUE_PERIODS.read(home.payrolls / "due"))
+            await trio.to_thread.run_sync(ask, home.path, TREASURY_VIEW)
+            shown = await trio.to_thread.run_sync(payouts_page, home)
+            assert (shown["unknown"], shown["own"]["due"], shown["own"]["to"]) == ("", due, format_address(EXCHANGE))
 
             batch = tmp_path / "batch"
             fee = (await club.run(1, "payout", "prepare", period, "--trx-price", PRICE, "--out", batch))["fee"]

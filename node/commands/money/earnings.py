@@ -89,6 +89,8 @@ def _format_payouts(payouts: Sequence[PayoutRow], dates: DateRange, *, has_other
         amounts = payout["due"], payout["fee"], payout["paid"]
         due, fee, paid = ("" if amount is None else format_amount(amount, fixed=True) for amount in amounts)
         yield f"{payout['month']:<7}{dates.day(payout['ends']):<12}{due:>16}{fee:>12}{paid:>16}  {how}"
+    if any(payout["rolls_on"] for payout in payouts):
+        yield "The amount due in a period includes what the period before it carried over."
     if not payouts and has_others:
         yield "This node has no payout between these dates."
     elif not payouts:

@@ -44,6 +44,10 @@ _LATER: Final = (
     "A parameter's new value takes effect at the start of an era, after the proposal has been executed: "
     "`lucid-node governance list` then shows when."
 )
+_PROPOSER_VOTES: Final = "A proposal is not a vote: its proposer also runs `lucid-node governance vote PROPOSAL for`."
+_AFTER_EXECUTION: Final = (
+    "`lucid-node governance list` shows when it takes effect, and `lucid-node status` any next step."
+)
 _TREASURY: Final = (
     "The treasury's signers change only after two of them sign the change: "
     "`lucid-node wallet signers --out FILE` writes it."
@@ -77,7 +81,7 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
             raise UsageError(
                 "invalid proposal: write `PARAMETER N` with a whole number, or `signers ACCOUNT ACCOUNT ACCOUNT`"
             )
-    return _submit(args, home, console, proposal, remark)
+    return _submit(args, home, console, proposal, f"{_PROPOSER_VOTES} {remark}")
 
 
 def _check_signers(accounts: list[str], home: Home) -> None:
@@ -108,7 +112,7 @@ def vote(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def execute(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Execute a proposal that has passed."""
-    return _submit(args, home, console, {"do": "execute", "proposal": args.proposal})
+    return _submit(args, home, console, {"do": "execute", "proposal": args.proposal}, _AFTER_EXECUTION)
 
 
 def _submit(args: argparse.Namespace, home: Home, console: Console, action: GovernArguments, remark: str = "") -> int:

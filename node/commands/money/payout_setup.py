@@ -51,6 +51,7 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
         later = set_up_payouts(home, terms, asked, progress.show, fee, args.suggest_nodes)
     progress.end()
     console.say(f"The treasury is {format_address(later.payouts.treasury)}. USDT sent to it is this network's income.")
+    console.say("Send it TRX too: each payment burns 6 to 20, and a change of signers about 100.")
     return write_terms(later, args, home, console)
 
 

@@ -8,7 +8,7 @@ from typing import Final
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from consensus.rewards.revenue import PAYABLE_MIN, USDT, FeeRule
-from node.accounts.account_names import member_names
+from node.accounts.account_names import member_names, own_names
 from node.commands.confirming import add_yes
 from node.commands.money.csv_options import add_csv, write_csv
 from node.commands.options import CommandParser, logged, not_logged
@@ -21,7 +21,7 @@ from node.payouts.books.books_calls import RECOMPUTE_PAYROLL, RecomputeArguments
 from node.payouts.calls import CHECK_PAYROLL, PAYROLL, PayrollArguments, PayrollResult
 from node.payouts.payrolls.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, payroll_hash, read_payroll
 from node.text.amounts import format_amount, format_coins
-from node.text.console import Console, format_time
+from node.text.console import Console, format_count, format_time
 from node.text.csv_files import Cell, Value, usdt_cell
 from node.text.value_parsers import payout_period
 from node.tron.addresses import format_address
@@ -101,8 +101,8 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     for line in (*_summary(result), *_table(rows, made.fee_rule(), names)):
         console.say(line)
     if args.csv is not None:
-        write_csv(args, COLUMNS, _csv_rows(made, names))
-        console.say(f"Wrote {len(rows)} accounts to {args.csv}, one per line.")
+        write_csv(args, COLUMNS, _csv_rows(made, names | own_names(home)))
+        console.say(f"Wrote {format_count(len(rows), 'account')} to {args.csv}, one per line.")
     accounts = [row._asdict() | {"lucid": str(row.lucid), "member": names.get(row.account)} for row in rows]
     console.result({**result, "accounts": accounts, "csv": args.csv})
     return DONE
@@ -163,7 +163,7 @@ def _summary(result: PayrollResult) -> Iterator[str]:
         f"LUCID balances after block {result['block']}"
     )
     among = (
-        f"among {result['holders']} accounts with LUCID"
+        f"among {format_count(result['holders'], 'account')} with LUCID"
         if result["holders"]
         else "in the next period, because no account has LUCID"
     )
@@ -177,11 +177,11 @@ def _summary(result: PayrollResult) -> Iterator[str]:
         ("vault", result["vault"], f"40 %; {goes}"),
         ("from the vault", result["stimulus"], "a tenth of its goal, once that is reached"),
         ("shared", result["shared"], among),
-        ("due", result["due"], f"to {result['paid']} accounts, including amounts carried over"),
+        ("due", result["due"], f"to {format_count(result['paid'], 'account')}, including amounts carried over"),
         (
             "carried over",
             result["rolled_due"],
-            f"for {result['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT{fee_rule}",
+            f"for {format_count(result['rolled'], 'account')} with less than {PAYABLE_MIN // USDT} USDT{fee_rule}",
         ),
     ):
         yield f"  {what:<15}{format_amount(amount, fixed=True):>22}  {remark}"

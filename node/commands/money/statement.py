@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from consensus.ids import Address
-from node.accounts.account_names import account_names, format_account
+from node.accounts.account_names import account_names, format_account, own_names
 from node.commands import date_options
 from node.commands.money.csv_options import add_csv, write_csv
 from node.commands.options import CommandParser, not_logged
@@ -69,7 +69,7 @@ def statement(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not books["problems"]:
         console.say("Every amount is explained, and the balances agree with TRON.")
     if args.csv is not None:
-        write_csv(args, COLUMNS, _rows(books, names, dates))
+        write_csv(args, COLUMNS, _rows(books, names | own_names(home), dates))
         console.say(f"Wrote every entry to {args.csv}.")
     entries = [{**entry, "member": _member(entry, names)} for entry in books["entries"]]
     console.result({**books, "entries": entries, "csv": args.csv})

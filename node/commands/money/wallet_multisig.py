@@ -97,6 +97,10 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"Wrote {args.out}. {note_file(home, args.out, 'wallet', review, ())}")
     elif signers["raw"] is not None:
         console.say("Add --out FILE to write the change, which two of the current signers must sign.")
+    else:
+        console.say(
+            "The treasury follows the vote, so there is nothing to change" + (" or write." if args.out else ".")
+        )
     console.result({**signers, "file": args.out})
     return DONE if signers["raw"] is None else NO
 

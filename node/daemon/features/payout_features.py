@@ -7,6 +7,7 @@ from typing import Any, Final, NoReturn
 import trio
 
 from consensus.ids import Address, NodeId
+from consensus.rewards.revenue import FeeRule
 from node.accounts.account_names import account_names
 from node.chain.follower import Chain
 from node.chain.voting.governance import signers_of
@@ -55,6 +56,10 @@ from node.upkeep.supervisor import SupervisedTasks
 
 SANDBOX_POLL_S: Final = 0.5
 """The interval at which a devnet polls its TRON transactions. It is short because a devnet uses a local sandbox."""
+_NO_PAYOUTS: Final = (
+    "this node's network file has no payouts: once the network's author has set them up, install the new file with "
+    "`lucid-node network update FILE`"
+)
 
 
 class TronFeature:
@@ -151,7 +156,13 @@ class TreasuryWatchFeature:
             rules = RequestRules(requests, payouts, client, now)
             self._due = DueWatcher(payrolls, home.inbox, rules, now, context.log, accounts)
         elected, payout_address = partial(_signers, context), partial(_payout_address, requests)
-        self._treasury = TreasuryWatcher(home, payouts, accounts, elected, payout_address, now, client, self._due)
+
+        async def fee_rule(account: Address) -> FeeRule:
+            return FeeRule(payrolls.reference_fee(payrolls.last + 1), await requests.fee_shares([account]))
+
+        self._treasury = TreasuryWatcher(
+            home, payouts, accounts, elected, payout_address, fee_rule, now, client, self._due
+        )
         self._treasury.register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
@@ -161,11 +172,11 @@ class TreasuryWatchFeature:
             tasks.keep("payouts due", partial(self._due.run, self._outbox, self._epoch_s))
 
 
-def refuse_treasury_calls(control: ControlServer) -> None:
-    """Answer the calls that exist only with this node's own TRON nodes by saying so. Register all others first."""
+def refuse_treasury_calls(control: ControlServer, *, has_tron_nodes: bool) -> None:
+    """Answer the calls that need payouts and own TRON nodes by saying what is missing. Register all others first."""
 
     async def refuse(_request: Request[Any]) -> NoReturn:
-        raise UsageError(NO_OWN_NODES)
+        raise UsageError(_NO_PAYOUTS if has_tron_nodes else NO_OWN_NODES)
 
     for module in (calls, order_calls, stage_calls):
         for call in vars(module).values():

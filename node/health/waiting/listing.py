@@ -24,10 +24,11 @@ def with_stored_items(home: Home, items: Iterable[WaitingItem], unknown: Iterabl
     """Return the list of some entries and those in the data directory. Blocks."""
     listed: WaitingList = {"waiting": [*items], "waiting_unknown": [*unknown]}
     if os.path.exists(home.payrolls):
-        from node.health.waiting.treasury import treasury_items  # slow to import
+        from node.health.waiting.treasury import treasury_items, tron_problem  # slow to import
 
         try:
             listed["waiting"] += treasury_items(home, wall_ms())
+            listed["waiting_unknown"] += filter(None, [tron_problem(home)])
         except (CommandError, OSError) as error:
             cause = reason(error) if isinstance(error, OSError) else error
             listed["waiting_unknown"].append(f"what waits in the treasury is unknown: {cause}")

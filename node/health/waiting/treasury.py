@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from consensus.ids import Address, Millis
 from node.accounts.account_names import account_names, format_account
-from node.alerts.passed_files import UPGRADE, PassedFile, read_passed
+from node.alerts.passed_files import NETWORK_NOTES, REVISION, UPGRADE, PassedFile, read_passed
 from node.health.key_stakes import view_stakes
 from node.health.waiting.calls import WaitingCode, WaitingItem, waiting_item
 from node.home.data_directory import Home
@@ -55,7 +55,7 @@ def treasury_items(home: Home, now: Millis) -> Iterator[WaitingItem]:
     if roles.elected:
         batches = [merge_batches([file], roles.signers.__contains__) for file in batches]
     problems = read_problems(home.payrolls)
-    if config.tron_nodes or roles.may_be([*roles.elected, roles.compliance]):  # a plain volunteer prepares nothing
+    if config.tron_nodes or roles.has_other_keys:  # no other node can prepare a batch
         yield from _due_items(read_due(home.payrolls, now), {file.batch.month: file for file in batches}, roles)
     for file in batches:
         is_sending = (home.payrolls / f"{file.batch.month}-{file.batch.made}.batch").exists()
@@ -63,11 +63,29 @@ def treasury_items(home: Home, now: Millis) -> Iterator[WaitingItem]:
             yield from _batch_items(file, roles)
     for period, problem in problems.items():
         yield waiting_item(WaitingCode.STOPPED, period, f"period {period} is not being paid: {problem}")
+    files = _open_files(home, now)
+    if not any(passed.get("changes_signers") for passed in files.values()):
+        yield from _signer_items(roles)
     if view is not None:
         yield from _role_items(home, view, roles, now)
-    for name, passed in read_passed(home).items():
-        if passed["expires"] > now and not (name == UPGRADE and _is_overtaken(home, passed)):
-            yield _passed_item(name, passed, roles)
+    for name, passed in files.items():
+        yield _passed_item(name, passed, roles)
+
+
+def tron_problem(home: Home) -> str | None:
+    """Say that the entries are out of date, if TRON has stopped answering."""
+    view = read_view(home)
+    if view is None or view["tron"] is None or view["problem"] is None:
+        return None
+    return f"the treasury is shown as of {format_time(view['tron']['checked'])}: {view['problem']}"
+
+
+def _open_files(home: Home, now: Millis) -> dict[str, PassedFile]:
+    return {
+        name: passed
+        for name, passed in read_passed(home).items()
+        if passed["expires"] > now and not (name in NETWORK_NOTES and _is_overtaken(home, passed))
+    }
 
 
 def _role_items(home: Home, view: TreasuryView, roles: _Roles, now: Millis) -> Iterator[WaitingItem]:
@@ -77,7 +95,6 @@ def _role_items(home: Home, view: TreasuryView, roles: _Roles, now: Millis) -> I
             "list two, from different operators, under [tron] in config.toml, then restart the node"
         )
         yield waiting_item(WaitingCode.NO_TRON_NODES, "", message)
-    yield from _signer_items(roles)
     yield from _router_items(view, roles, now)
     for stake in view_stakes(view) if home.leaving.exists() else ():
         if stake["is_at_risk"]:
@@ -140,7 +157,7 @@ def _batch_items(file: BatchFile, roles: _Roles) -> Iterator[WaitingItem]:
             "`lucid-node payout attest --template FILE` writes"
         )
         yield waiting_item(WaitingCode.ATTEST, period, message, "lucid-node payout attest --approved FILE", expires)
-    elif BatchStep.SIGN.is_needed(file):
+    if BatchStep.SIGN.is_needed(file):
         unsigned = _unsigned(file, roles)
         if any(signer in roles.own for signer in unsigned) or (roles.has_other_keys and not has_signed):
             message = f"period {period} is waiting for a signature, and has {len(file.approvals)} of {NEEDED}"
@@ -185,7 +202,7 @@ def _router_items(view: TreasuryView, roles: _Roles, now: Millis) -> Iterator[Wa
 
 
 def _is_overtaken(home: Home, passed: PassedFile) -> bool:
-    """Return whether a network file was installed after a proposal for one was noted."""
+    """Return whether a network file was installed after another, or a proposal for one, was noted."""
     with suppress(FileNotFoundError):
         return os.stat(home.network).st_mtime_ns // 1_000_000 > passed["noted"]
     return True
@@ -193,6 +210,10 @@ def _is_overtaken(home: Home, passed: PassedFile) -> bool:
 
 def _passed_item(name: str, passed: PassedFile, roles: _Roles) -> WaitingItem:
     file, expires = shell_word(passed["file"]), passed["expires"]
+    if name == REVISION:
+        message = f"{file} is written, and takes effect once this node and the other members install it"
+        command = f"lucid-node network update {shell_word(passed['file'])}"
+        return waiting_item(WaitingCode.INSTALL, name, message, command)
     if name == UPGRADE:
         message = f"the proposal {file} needs more voters: give it to one for `lucid-node network upgrade --sign FILE`"
         return waiting_item(WaitingCode.FILE_OPEN, name, message, deadline=expires)

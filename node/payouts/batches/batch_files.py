@@ -93,8 +93,8 @@ def load_batch(home: Home, name: str | None, step: BatchStep | None = None) -> L
 def _next_batch(home: Home, step: BatchStep | None) -> str:
     if (waiting := next_batch(home.inbox, step, wall_ms())) is None:
         raise UsageError(
-            "no batch is waiting on this node: name its FILE, or ask the person who prepared it to run `lucid-node "
-            "payout distribute FILE`"
+            "no batch is waiting on this node: `lucid-node status` shows whether one must be prepared; if one exists, "
+            "name its FILE, or ask the person who prepared it to run `lucid-node payout distribute FILE`"
         )
     return str(waiting.path)
 

@@ -18,7 +18,7 @@ from node.payouts.calls import REVIEW_SIGNING, SigningArguments, SigningTerms
 from node.payouts.multisig.signing_rule import SigningRule, format_choice
 from node.text.console import shell_word
 from node.tron.addresses import format_address
-from node.tron.transactions import TronPermission, read, txid
+from node.tron.transactions import TronPermission, UpdatePermissions, read, txid
 from node.wallet.signers import SignerChoice, sign_all, signer
 from pipeline.clock import wall_ms
 
@@ -119,6 +119,7 @@ def note_file(home: Home, name: str, group: str, review: SigningReview, approval
             missing=[*map(format_address, review.rule.missing(approvals))],
             noted=wall_ms(),
             expires=last.expires_ms,
+            changes_signers=isinstance(last.operation, UpdatePermissions),
         )
         note_passed(home, txid(review.raws[-1]).hex(), passed)
     return step

@@ -23,6 +23,9 @@ class OwnHoldings(TypedDict):
     usdt: int
     sun: Annotated[int, "Including what is staked."]
     due: Annotated[int | None, "Unpaid and carried-over amounts; null until the payrolls have been checked."]
+    carried: Annotated[int, "The part of `due` that is carried over."]
+    minimum: Annotated[int, "The amount from which the next period pays."]
+    reference_fee: Annotated[int, "The fee from which that follows; 0 under payroll version 1."]
     to: Annotated[str | None, "The address that it is paid at instead."]
 
 

@@ -8,7 +8,8 @@ from typing import Final
 import trio
 
 from consensus.ids import Address, Digest, Millis
-from node.alerts.passed_files import UPGRADE, forget_passed, read_passed
+from consensus.rewards.revenue import FeeRule
+from node.alerts.passed_files import NETWORK_NOTES, forget_passed, read_passed
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CommandError
@@ -46,6 +47,7 @@ class TreasuryWatcher:
     _accounts: Sequence[Address]
     _elected: Callable[[], Awaitable[Collection[Address]]]
     _payout_address: Callable[[Address], Awaitable[Address]]
+    _fee_rule: Callable[[Address], Awaitable[FeeRule]]
     _now: Callable[[], Millis]
     _tron: Tron | None
     _due: DueWatcher | None
@@ -115,20 +117,25 @@ class TreasuryWatcher:
 
     async def _holdings(self, tron: Tron, own: Address, before: TronView | None) -> OwnHoldings:
         name, account, to = format_address(own), await tron.account(own), await self._payout_address(own)
-        due = next((one["due"] for one in before["own"] if one["account"] == name), None) if before else None
+        earlier = [(one["due"], one["carried"]) for one in (before["own"] if before else ()) if one["account"] == name]
+        due, carried = earlier[0] if earlier else (None, 0)
         if self._due is not None and self._due.own_due is not None:  # it is unknown for a while after a start
-            due = self._due.own_due[own]
+            due, carried = self._due.own_due[own], self._due.own_carried[own]
+        rule = await self._fee_rule(own)
         return {
             "account": name,
             "usdt": await read_balance(tron, self._payouts.usdt, own),
             "sun": sum((account.sun, *account.staked, *account.lent, *(sun for sun, _ in account.unfreezing))),
             "due": due,
+            "carried": carried,
+            "minimum": rule.minimum(own),
+            "reference_fee": rule.fee,
             "to": None if to == own else format_address(to),
         }
 
     async def _forget_finished(self, tron: Tron) -> None:
         for name, passed in (await trio.to_thread.run_sync(read_passed, self._home)).items():
             is_over = passed["expires"] <= self._now()
-            if is_over or (name != UPGRADE and await tron.is_included(Digest(bytes.fromhex(name)))):
+            if is_over or (name not in NETWORK_NOTES and await tron.is_included(Digest(bytes.fromhex(name)))):
                 with reporting_failure(self._home.path, "passed-file", "a finished reminder cannot be removed"):
                     forget_passed(self._home, name)

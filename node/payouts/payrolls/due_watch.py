@@ -68,6 +68,8 @@ class DueWatcher:
         self._accounts = accounts
         self.own_due: Counter[Address] | None = None
         """The µUSDT that are unpaid or carried over for each of `accounts`; None until all periods are checked."""
+        self.own_carried = Counter[Address]()
+        """The part of `own_due` that the last period has carried over."""
         self._checking = trio.Lock()
         self._problem = ""
         self._has_failed = False
@@ -100,7 +102,7 @@ class DueWatcher:
             await payrolls.catch_up()
         except CommandError as error:  # the earlier periods may be due all the same
             self._note(error)
-        periods, own_due, last = [], Counter[Address](), payrolls.last
+        periods, own_due, carried, last = [], Counter[Address](), Counter[Address](), payrolls.last
         is_complete = True
         for period in range(payrolls.payouts.first_month, last + 1):
             if period in self._settled and period != last:
@@ -112,23 +114,25 @@ class DueWatcher:
                 continue
             if period not in self._settled and (due := await self._due(payroll)) is not None:
                 periods.append(due)
-            own_due += await trio.to_thread.run_sync(self._own_due, payroll, period == last)
-        self.own_due = own_due if is_complete else None
+            unpaid, carried = await trio.to_thread.run_sync(self._own_amounts, payroll)
+            own_due += unpaid
+        self.own_due, self.own_carried = own_due + carried if is_complete else None, carried
         with reporting_failure(payrolls.folder.parent, "payouts-due", "the unpaid periods cannot be saved"):
             await trio.to_thread.run_sync(self._store, periods)
         return periods
 
-    def _own_due(self, payroll: Payroll, is_last: bool) -> Counter[Address]:
-        """Return this node's unpaid amounts of a period. The next payroll includes what one carries over."""
+    def _own_amounts(self, payroll: Payroll) -> tuple[Counter[Address], Counter[Address]]:
+        """Return this node's unpaid amounts of a period, and those carried over, which the next payroll includes."""
         minimum = payroll.fee_rule().minimum
-        return Counter(
-            {
-                row.account: row.due
-                for row in payroll.rows()
-                if row.account in self._accounts
-                if (is_last if row.due < minimum(row.account) else not self._is_paid(payroll.month, row.account))
-            }
-        )
+        unpaid, carried = Counter[Address](), Counter[Address]()
+        for row in payroll.rows():
+            if row.account not in self._accounts:
+                continue
+            if row.due < minimum(row.account):
+                carried[row.account] = row.due
+            elif not self._is_paid(payroll.month, row.account):
+                unpaid[row.account] = row.due
+        return unpaid, carried
 
     def _store(self, periods: Sequence[DuePeriod]) -> None:
         store_due(self._payrolls.folder, periods)

@@ -13,6 +13,7 @@ from node.accounts.account_names import account_names, format_account
 from node.chain.voting.governance_calls import GOVERN, GOVERNANCE, GovernArguments
 from node.control.client import ask
 from node.home.data_directory import Home
+from node.network_spec.membership import current_payouts, joined_network
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -26,9 +27,10 @@ router: Final = APIRouter()
 def governance(home: Home) -> dict[str, object]:
     """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
     overview = ask(home.path, GOVERNANCE)
-    names = account_names(home)
+    names, payouts = account_names(home), current_payouts(joined_network(home))
     return {
         **overview,
+        "first_signers": [] if payouts is None else [signer.hex() for signer in payouts.signers],
         "values": {parameter["name"]: parameter["in_force"] for parameter in overview["parameters"]},
         "who": lambda account: format_account(Address(bytes.fromhex(account.removeprefix("0x"))), names),
     }

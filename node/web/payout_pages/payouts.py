@@ -82,11 +82,13 @@ def payouts(home: Home) -> dict[str, Any]:
         "batches": [],
         "treasury": None,
         "unprepared": [],
+        "own": None,
     }
     if terms is None or paying is None:
         return values
     names, view = account_names(home), read_view(home)
     values["treasury"] = {"address": format_address(paying.treasury), "tron": view and view["tron"]}
+    values["own"] = view and view["tron"] and view["tron"]["own"][0]
     try:
         values["wallet"] = ask(home.path, TRON_ACCOUNT)
         values["duties"] = ask(home.path, PAYOUT_DUTIES)
@@ -94,7 +96,8 @@ def payouts(home: Home) -> dict[str, Any]:
         pauses = values["duties"]["pauses"]
         values["is_pauser"] = values["is_author"] if pauses is None else pauses
     except CommandError as error:  # usually because no TRON node is configured
-        return values | {"unknown": str(error)}
+        has_suggested_nodes = values["wallet"] is not None and not home.config().tron_nodes  # enough for a volunteer
+        return values if has_suggested_nodes else values | {"unknown": str(error)}
     with suppress(CommandError):  # no payout period is closed yet
         values["last"] = ask(home.path, PAYROLL)["last"]
     problems = read_problems(home.payrolls)

@@ -98,6 +98,7 @@ async def test_period_is_due_until_another_node_has_paid_all_that_it_can(tmp_pat
         periods.payrolls.append(FixedPayroll(20 * USDT, [FIRST], period=1))  # too little to pay
         assert await shown() == ([(0, 100)], []), "it stays due after the next period has closed"
         assert watcher.own_due == {FIRST: 8 * USDT, OPERATOR: 100 * USDT}, "a carried-over amount is due too"
+        assert watcher.own_carried == {FIRST: 8 * USDT}
         await pay(payroll, OPERATOR)
         periods.payrolls.append(FixedPayroll(100 * USDT, [FIRST], period=2))
         assert await shown() == ([(2, 40)], ["PayoutsDue"])
