@@ -13,8 +13,7 @@ opened, whether it is closed and how many chunks are committed, so the search ru
 """
 
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterator, Mapping, Sequence
 from importlib.metadata import version
 from typing import Any, Final
 
@@ -56,7 +55,16 @@ from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPa
 from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.index import EmittedLog
 from node.chain.execution.rlp_limits import decode_rlp
-from node.chain.execution.worker_protocol import decode_terms, encode_uint256, number_of
+from node.chain.execution.worker_protocol import (
+    AnchoredRow,
+    CallRow,
+    PlainTerms,
+    RpcReply,
+    Verbs,
+    decode_terms,
+    encode_uint256,
+    number_of,
+)
 from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
 from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
@@ -70,29 +78,29 @@ PAGE_BLOCKS: Final = 2_000
 """The number of blocks scanned per request, so that new blocks are delayed only briefly."""
 
 
-def session_state(evm: Evm, session: bytes) -> list[Any] | None:
-    """Return [first block to search, whether the session is closed, committed chunks], or None if never opened."""
+def session_state(evm: Evm, session: bytes) -> tuple[int, bool, int] | None:
+    """Return the first block to search, whether the session is closed, and its chunk count; None if never opened."""
     view = evm.at(evm.head)
     output = view.call(NOBODY, ADDRESSES["LucidAnchors"], calldata("LucidAnchors", "sessionOf", session))
     if not output.ok:
         return None
     chunks = view.call(NOBODY, ADDRESSES["LucidChunkStore"], calldata("LucidChunkStore", "committed", session))
     opened_s = number_of(output.output[32:64])
-    return [token_holders.blocks_between(evm, opened_s, opened_s)[0], any(output.output[64:]), number_of(chunks.output)]
+    return token_holders.blocks_between(evm, opened_s, opened_s)[0], any(output.output[64:]), number_of(chunks.output)
 
 
-def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
+def session_calls(evm: Evm, session: bytes, first: int) -> tuple[list[CallRow], int | None]:
     """Return the session's calls in the next canonical block that has any, and the number to resume at, or None."""
     for number in range(first, first + PAGE_BLOCKS):
         name = evm.canonical_hash(number)
         if name is None:
-            return [[], None]
+            return [], None
         if calls := [*_calls_in(evm, name, session)]:
-            return [calls, number + 1]
-    return [[], first + PAGE_BLOCKS]
+            return calls, number + 1
+    return [], first + PAGE_BLOCKS
 
 
-def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
+def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[CallRow]:
     """Yield each call's kind, number, transaction and committed chunks."""
     row = evm.node(index.receipts_key(name)) or b""
     if session not in row:
@@ -104,13 +112,13 @@ def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
         transaction = sent if isinstance(sent, bytes) else rlp.encode(sent)
         match decode_anchor_event(logs[0]):
             case SessionOpenedLog():
-                yield [OPEN, 0, transaction, []]
+                yield OPEN, 0, transaction, []
             case HeadAnchoredLog(_, number):
-                yield [HEAD, number, transaction, []]
+                yield HEAD, number, transaction, []
             case SessionClosedLog():
-                yield [CLOSE, 0, transaction, []]
+                yield CLOSE, 0, transaction, []
             case _ if logs[0].topics[0] == topic("LucidChunkStore", "ChunkCommitted"):
-                yield [COMMIT, number_of(logs[0].data[:32]), transaction, [log.topics[2] for log in logs]]
+                yield COMMIT, number_of(logs[0].data[:32]), transaction, [Digest(log.topics[2]) for log in logs]
             case _:
                 pass
 
@@ -211,38 +219,45 @@ class Engine:
         self._evm = evm
         self._spec = spec
         self._ethereum = EthereumMethods(evm, spec.chain_id, f"lucid-node/{version('lucid-node')}")
-        self.verbs: dict[str, Callable[..., Any]] = {
-            "build": self._build,
-            "judge": self._validate,
-            "replay": self._replay,
-            "known": lambda name: self._name(name) in evm,
-            "follow": self._follow,
-            "accounts": self._accounts,
-            "call": self._call,
-            "calls": self._calls,
-            "places": lambda transactions: [*map(self._locate, transactions)],
-            "receipts": lambda name: index.receipts_row(evm.receipts(self._name(name))),
-            "anchored": self._list_anchored,
-            "session_state": partial(session_state, evm),
-            "session_calls": partial(session_calls, evm),
-            "rpc": self._rpc,
-            "between": partial(token_holders.blocks_between, evm),
-            "named_in": partial(token_holders.accounts_in, evm),
-            "balances": lambda name, *asked: token_holders.balances(evm, self._name(name), *asked),
-            "approvals_in": partial(token_holders.approvals_in, evm),
-            "allowances": lambda name, pairs: token_holders.allowances(evm, self._name(name), pairs),
+        self.verbs = {
+            **Verbs.BUILD.handled_by(self._build),
+            **Verbs.VALIDATE.handled_by(self.validate),
+            **Verbs.REPLAY.handled_by(self._replay),
+            **Verbs.KNOWN.handled_by(lambda name: self._name(name) in evm),
+            **Verbs.FOLLOW.handled_by(self._follow),
+            **Verbs.ACCOUNTS.handled_by(self._accounts),
+            **Verbs.CALL.handled_by(self._call),
+            **Verbs.CALLS.handled_by(self._calls),
+            **Verbs.LOCATIONS.handled_by(lambda transactions: [*map(self._locate, transactions)]),
+            **Verbs.RECEIPTS.handled_by(lambda name: index.receipts_row(evm.receipts(self._name(name)))),
+            **Verbs.RPC.handled_by(self._rpc),
+            **Verbs.ANCHORED.handled_by(self._list_anchored),
+            **Verbs.SESSION_STATE.handled_by(lambda session: session_state(evm, session)),
+            **Verbs.SESSION_CALLS.handled_by(lambda session, first: session_calls(evm, session, first)),
+            **Verbs.BLOCKS_BETWEEN.handled_by(
+                lambda begins_s, ends_s: tuple(token_holders.blocks_between(evm, begins_s, ends_s))
+            ),
+            **Verbs.ACCOUNTS_IN.handled_by(lambda first, last: token_holders.accounts_in(evm, first, last)),
+            **Verbs.APPROVALS_IN.handled_by(
+                lambda first, last, spender: token_holders.approvals_in(evm, first, last, spender)
+            ),
+            **Verbs.BALANCES.handled_by(
+                lambda name, block, accounts: token_holders.balances(evm, self._name(name), block, accounts)
+            ),
+            **Verbs.ALLOWANCES.handled_by(lambda name, pairs: token_holders.allowances(evm, self._name(name), pairs)),
         }
 
     def needs_kept_state(self, verb: str, arguments: Sequence[Any]) -> bool:
         """Return whether a request reads account state that pruning keeps, so that its absence is damage."""
-        return verb in ("build", "judge", "judge_old", "replay", "session_state") or self._evm.head in arguments[:1]
+        always = (Verbs.BUILD, Verbs.VALIDATE, Verbs.VALIDATE_OLD, Verbs.REPLAY, Verbs.SESSION_STATE)
+        return verb in always or self._evm.head in arguments[:1]
 
     def _name(self, name: bytes) -> Digest:
         return self._evm.genesis if name == GENESIS_PAYLOAD else Digest(name)
 
     # ------------------------------------------------------------------ blocks
 
-    def _build(self, terms: Sequence[Any], transactions: Sequence[bytes]) -> list[Any]:
+    def _build(self, terms: PlainTerms, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
         asked = decode_terms(terms)
         parent = self._name(terms[0])
         while True:
@@ -254,7 +269,7 @@ class Engine:
                 else self._kind(asked, calls_of(block), self._mint(asked)) + block
             )
             if len(payload) <= PAYLOAD_BYTES_MAX:
-                return [name, payload]
+                return name, payload
             transactions = transactions[: len(transactions) // 2]
 
     def _kind(self, terms: PayloadAttributes, calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bytes:
@@ -273,7 +288,8 @@ class Engine:
         coins = self._evm.at(parent).balance(terms.recipient)
         return coins >= wanted.gas * int(price)
 
-    def _validate(self, terms: Sequence[Any], name: bytes, payload: bytes) -> None:
+    def validate(self, terms: PlainTerms, name: bytes, payload: bytes) -> None:
+        """Validate and execute a payload. Raises InvalidPayloadError."""
         asked, (events, block) = decode_terms(terms), _split(payload)
         calls = calls_of(block)
         wanted = self._mint(asked)
@@ -298,62 +314,60 @@ class Engine:
         parent, attributes = self._evm.attributes_of(block)
         self._evm.execute(parent, attributes, block)
 
-    def _rpc(self, method: str, params: str, tags: Mapping[str, bytes]) -> list[Any]:
-        """Run a JSON-RPC method. Return [0, result as JSON, None], or [error code, message, data or None]."""
+    def _rpc(self, method: str, params: str, tags: Mapping[str, bytes]) -> RpcReply:
+        """Run a JSON-RPC method. `tags` gives the payloads that block tags such as `finalized` stand for."""
         self._ethereum.tags = {tag: self._name(name) for tag, name in tags.items()}
         try:
-            return [0, json.dumps(self._ethereum.answer(method, json.loads(params))), None]
+            return 0, json.dumps(self._ethereum.answer(method, json.loads(params))), None
         except RpcError as fault:
-            return [fault.code, fault.message, fault.data]
+            return fault.code, fault.message, fault.data
 
     def _follow(self, name: bytes) -> None:
         self._evm.follow(self._name(name))
 
     # ------------------------------------------------------------------ state queries
 
-    def _accounts(self, name: bytes, addresses: Sequence[bytes]) -> list[Any]:
+    def _accounts(self, name: bytes, addresses: Sequence[Address]) -> list[tuple[int, bytes]]:
         view = self._evm.at(self._name(name))
-        return [[view.nonce(Address(address)), encode_uint256(view.balance(Address(address)))] for address in addresses]
+        return [(view.nonce(address), encode_uint256(view.balance(address))) for address in addresses]
 
-    def _call(self, name: bytes, sender: bytes, to: bytes, data: bytes) -> list[Any]:
-        made = self._evm.at(self._name(name)).call(Address(sender), Address(to), data)
-        return [made.ok, made.output, made.gas_used]
+    def _call(self, name: bytes, sender: Address, to: Address, data: bytes) -> tuple[bool, bytes, int]:
+        made = self._evm.at(self._name(name)).call(sender, to, data)
+        return made.ok, made.output, made.gas_used
 
-    def _calls(self, name: bytes, to: bytes, datas: Sequence[bytes]) -> list[bytes | None]:
+    def _calls(self, name: bytes, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
         view = self._evm.at(self._name(name))
-        made = [view.call(NOBODY, Address(to), data) for data in datas]
+        made = [view.call(NOBODY, to, data) for data in datas]
         return [result.output if result.ok else None for result in made]
 
-    def _locate(self, transaction: bytes) -> list[Any] | None:
+    def _locate(self, transaction: bytes) -> tuple[Digest, int, int, bool] | None:
         location = self._evm.locate(transaction)
         if location is None:
             return None
         header = self._evm.header(location.name)
         ok = self._evm.receipts(location.name)[location.at].ok
-        return [location.name, header.block_number, header.timestamp, ok]
+        return location.name, header.block_number, header.timestamp, ok
 
-    def _list_anchored(self, first: int, last: int) -> list[Any]:
-        """List the sessions opened in canonical blocks `first` to `last`, with their progress in that range.
-
-        Each entry is [session, owner, opening, latest head or opening, close or None]. The last three are [block
-        number, time].
-        """
-        anchored: dict[bytes, list[Any]] = {}
+    def _list_anchored(self, first: int, last: int) -> list[AnchoredRow]:
+        """List the sessions opened in canonical blocks `first` to `last`, with their progress in that range."""
+        anchored = dict[SessionId, AnchoredRow]()
         for number in range(first, last + 1):
             name = self._evm.canonical_hash(number)
             if name is None:
                 break
             if not self._evm.has_anchors(name):
                 continue
-            at = [number, self._evm.header(name).timestamp]
+            at = number, self._evm.header(name).timestamp
             for log in (log for receipt in self._evm.receipts(name) for log in receipt.logs):
                 match decode_anchor_event(log):
                     case SessionOpenedLog(session, owner):
-                        anchored[session] = [session, owner, at, at, None]
+                        anchored[session] = session, owner, at, at, None
                     case HeadAnchoredLog(session) if session in anchored:
-                        anchored[session][3] = at
+                        _, owner, opened, _, closed = anchored[session]
+                        anchored[session] = session, owner, opened, at, closed
                     case SessionClosedLog(session) if session in anchored:
-                        anchored[session][4] = at
+                        _, owner, opened, seen, _ = anchored[session]
+                        anchored[session] = session, owner, opened, seen, at
                     case _:
                         pass
         return [*anchored.values()]

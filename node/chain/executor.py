@@ -7,7 +7,7 @@ Executing a payload twice gives the same result, so a crash during an import cos
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, ParamSpec, TypeVar, cast
 
 import trio
 
@@ -19,7 +19,7 @@ from node.chain.execution.genesis import ADDRESSES, ChainSpec
 from node.chain.execution.index import TransactionReceipt, read_receipts
 from node.chain.execution.transactions import Transaction, read
 from node.chain.execution.view import ContractCallResult
-from node.chain.execution.worker_protocol import encode_terms, number_of
+from node.chain.execution.worker_protocol import Verb, Verbs, encode_terms, number_of
 from node.chain.outbox_rows import CLOSE
 from node.exits import UnavailableError
 from node.runtime.worker_frames import VerbFault, WorkerReply
@@ -30,6 +30,9 @@ FULL_S: Final = 5.0
 """The retry interval when the disk is full."""
 OLD_S: Final = 300
 """A block of this age is one of many, so the worker may store it together with the following ones."""
+
+_Arguments = ParamSpec("_Arguments")
+_Result = TypeVar("_Result")
 
 
 class PayloadRefusedError(LucidError):
@@ -103,7 +106,9 @@ class Executor(WorkerClient):
         self.on_full: Callable[[str], None] | None = None
         """Called when the disk is full."""
 
-    async def ask(self, verb: str, *arguments: Any) -> Any:
+    async def ask(
+        self, verb: Verb[_Arguments, _Result], *arguments: _Arguments.args, **_none: _Arguments.kwargs
+    ) -> _Result:
         """Send a request and return the result, resending it if the worker dies.
 
         Raises PayloadRefusedError, WorkerCrashedError, KeyError, or OSError for a disk error. If `on_full` is set, disk
@@ -112,7 +117,7 @@ class Executor(WorkerClient):
         was_reported = False
         while True:
             try:
-                return await self._request_once(verb, *arguments)
+                return cast("_Result", await self._request_once(str(verb), *arguments))
             except OSError as error:
                 if self.on_full is None:
                     raise
@@ -144,29 +149,29 @@ class Executor(WorkerClient):
 
     async def build(self, terms: PayloadAttributes, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
         """Build a payload from the valid ones among `transactions`. Raises KeyError for an unknown parent."""
-        name, payload = await self.ask("build", encode_terms(terms), list(transactions))
-        return Digest(name), payload
+        name, payload = await self.ask(Verbs.BUILD, encode_terms(terms), list(transactions))
+        return name, payload
 
     async def validate(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:
         """Validate and execute a payload. Raises PayloadRefusedError, or KeyError for an unknown parent."""
         is_old = self.now_ms is not None and self.spec.time_of(terms.slot) + OLD_S < self.now_ms() // 1000
-        await self.ask("judge_old" if is_old else "judge", encode_terms(terms), name, payload)
+        await self.ask(Verbs.VALIDATE_OLD if is_old else Verbs.VALIDATE, encode_terms(terms), name, payload)
 
     async def replay(self, payload: bytes) -> None:
         """Re-execute a payload that was validated earlier."""
-        await self.ask("replay", payload)
+        await self.ask(Verbs.REPLAY, payload)
 
     async def knows(self, name: Digest) -> bool:
         """Return whether the worker has stored the payload with this hash."""
-        return bool(await self.ask("known", name))
+        return await self.ask(Verbs.KNOWN, name)
 
     async def follow(self, name: Digest) -> None:
         """Make the payload with this hash the head of the current chain."""
-        await self.ask("follow", name)
+        await self.ask(Verbs.FOLLOW, name)
 
     async def accounts(self, name: Digest, addresses: Sequence[Address]) -> list[ChainAccount]:
         """Return the nonces and balances of accounts after the block with hash `name`, in order, in one request."""
-        rows = await self.ask("accounts", name, list(addresses))
+        rows = await self.ask(Verbs.ACCOUNTS, name, list(addresses))
         return [ChainAccount(nonce, number_of(wei)) for nonce, wei in rows]
 
     async def account(self, name: Digest, address: Address) -> ChainAccount:
@@ -176,7 +181,7 @@ class Executor(WorkerClient):
 
     async def simulate(self, name: Digest, to: Address, data: bytes, sender: Address) -> ContractCallResult:
         """Simulate a call on the state after a payload and return the full result."""
-        return ContractCallResult(*await self.ask("call", name, sender, to, data))
+        return ContractCallResult(*await self.ask(Verbs.CALL, name, sender, to, data))
 
     async def call(self, name: Digest, to: Address, data: bytes, sender: Address = Address(bytes(20))) -> bytes | None:  # noqa: B008
         """Simulate a call on the state after a payload. Return its output, or None if it reverts."""
@@ -185,8 +190,7 @@ class Executor(WorkerClient):
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
         """Simulate several calls from the zero address. Return each output, or None for a call that reverts."""
-        outputs: list[bytes | None] = await self.ask("calls", name, to, list(datas))
-        return outputs
+        return await self.ask(Verbs.CALLS, name, to, list(datas))
 
     async def lucid(self, name: Digest, address: Address) -> int:
         """Return an account's LUCID balance as of a payload, in base units."""
@@ -195,34 +199,30 @@ class Executor(WorkerClient):
 
     async def locations(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
         """Return each transaction's block on the canonical branch, or None if it is not included."""
-        rows = await self.ask("places", list(transactions))
-        return [None if row is None else TransactionAt(Digest(row[0]), *row[1:]) for row in rows]
+        rows = await self.ask(Verbs.LOCATIONS, list(transactions))
+        return [None if row is None else TransactionAt(*row) for row in rows]
 
     async def oldest_block(self) -> int:
         """Return the number from which every block is stored: 0, unless pruning or a checkpoint left some out."""
-        *_, first = await self.ask("between", 0, 0)
-        return int(first) if first > 1 else 0
+        *_, first = await self.ask(Verbs.BLOCKS_BETWEEN, 0, 0)
+        return first if first > 1 else 0
 
     async def list_anchored(self, first: int, last: int) -> list[AnchoredSession]:
         """Return the sessions opened in canonical blocks `first` to `last`."""
         return [
             AnchoredSession(
-                SessionId(session),
-                Address(owner),
-                PayloadAt(*opened),
-                PayloadAt(*seen),
-                None if closed is None else PayloadAt(*closed),
+                session, owner, PayloadAt(*opened), PayloadAt(*seen), None if closed is None else PayloadAt(*closed)
             )
-            for session, owner, opened, seen, closed in await self.ask("anchored", first, last)
+            for session, owner, opened, seen, closed in await self.ask(Verbs.ANCHORED, first, last)
         ]
 
     async def calls_for(self, session: SessionId) -> tuple[list[SessionCall], bool]:
         """Return a session's calls in the locally stored canonical blocks, and whether the session is closed."""
-        first, is_closed, chunks = await self.ask("session_state", session) or (None, False, 0)
+        first, is_closed, chunks = await self.ask(Verbs.SESSION_STATE, session) or (None, False, 0)
         pending = list[SessionCall]()
         has_end = False
         while first is not None and not (has_end and chunks == 0):
-            calls, first = await self.ask("session_calls", session, first)
+            calls, first = await self.ask(Verbs.SESSION_CALLS, session, first)
             for kind, number, sent, files in calls:
                 pending.append(SessionCall(kind, number, read(sent, self.spec.chain_id), files))
                 has_end = has_end or kind == CLOSE
@@ -233,4 +233,4 @@ class Executor(WorkerClient):
 
     async def receipts(self, name: Digest) -> tuple[TransactionReceipt, ...]:
         """Return a payload's receipts."""
-        return read_receipts(await self.ask("receipts", name))
+        return read_receipts(await self.ask(Verbs.RECEIPTS, name))

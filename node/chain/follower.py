@@ -26,6 +26,7 @@ from node.chain import oracle_updates
 from node.chain.contract_calls import Order, mint
 from node.chain.execution.genesis import BASE_FEE
 from node.chain.execution.transactions import Transaction, read, sign
+from node.chain.execution.worker_protocol import Verbs
 from node.chain.executor import Executor, PayloadRefusedError, TransactionAt, WorkerCrashedError
 from node.chain.mempool import DuplicateTransactionError, Mempool
 from node.ethereum.secp256k1 import address_of
@@ -145,7 +146,7 @@ class Chain:
             await nursery.start(self.executor.run)
             self._host.submit(Subscribe(TOPIC))
             self._began = self.participant.head().height
-            _, executed, _, _ = await self.executor.ask("between", 0, 1 << 62)
+            _, executed, _, _ = await self.executor.ask(Verbs.BLOCKS_BETWEEN, 0, 1 << 62)
             if self._began - executed > self.replay_max or not await self._rebuild():
                 self.lacks_state = True
                 task_status.started()
@@ -386,8 +387,7 @@ class Chain:
 
     async def rpc(self, method: str, params: str) -> list[Any]:
         """Run a JSON-RPC method. Return [0, result as JSON, None], or [error code, message, data or None]."""
-        reply: list[Any] = await self.executor.ask("rpc", method, params, dict(self.tags))
-        return reply
+        return list(await self.executor.ask(Verbs.RPC, method, params, dict(self.tags)))
 
     async def final_nonce(self, address: Address) -> int:
         """Return an account's nonce as of the latest final payload."""
@@ -396,8 +396,8 @@ class Chain:
     async def has_since(self, time: Millis) -> bool:
         """Return whether all payloads since `time` are stored. A node started from a checkpoint has none before it."""
         slot_began = time // 1000 - self.executor.spec.slot_s
-        first, _, _, whole = await self.executor.ask("between", slot_began, slot_began)
-        return bool(whole <= 1 or whole < first)
+        first, _, _, whole = await self.executor.ask(Verbs.BLOCKS_BETWEEN, slot_began, slot_began)
+        return whole <= 1 or whole < first
 
     async def account_of(self, address: Address) -> tuple[int, int]:
         """Return an account's nonce and balance at the head."""

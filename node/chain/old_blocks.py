@@ -1,7 +1,6 @@
 """Payloads from before a node's starting checkpoint. They are verified by their hashes and stored without execution."""
 
 from collections.abc import Callable, Sequence
-from functools import partial
 
 import rlp
 
@@ -12,6 +11,7 @@ from node.chain.execution import index, receipts
 from node.chain.execution.evm import Evm, InvalidPayloadError
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.rows import ChainRows, UncommittedRows
+from node.chain.execution.worker_protocol import Verbs
 from node.chain.pruning import ChainPruner
 
 
@@ -23,9 +23,9 @@ def history_verbs(evm: Evm, rows: ChainRows, pruner: ChainPruner) -> dict[str, C
         import_payloads(evm, rows, payloads, exported)
 
     return {
-        "history_start": lambda: evm.history_start,
-        "old_receipts": partial(export_receipts, evm),
-        "old_payloads": store,
+        **Verbs.HISTORY_START.handled_by(lambda: evm.history_start),
+        **Verbs.OLD_RECEIPTS.handled_by(lambda names, budget: export_receipts(evm, names, budget)),
+        **Verbs.OLD_PAYLOADS.handled_by(store),
     }
 
 

@@ -2,7 +2,7 @@
 
 It answers requests from an inherited socket one at a time, and prunes between them. It exits when the socket closes,
 and the kernel kills it if its parent dies. Every write is durable before its response is sent, except after
-`judge_old`: those wait until the daemon pauses, or makes a request that is not part of executing old blocks.
+`VALIDATE_OLD`: those wait until the daemon pauses, or makes a request that is not part of executing old blocks.
 
 Source: docs/internals/architecture.md.
 """
@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from select import select
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 from node.runtime.startup import permanent_imports
 
@@ -24,6 +24,7 @@ with permanent_imports():
     from node.chain.execution.evm import MISSING_STATE, Evm, InvalidPayloadError
     from node.chain.execution.genesis import ChainSpec, ContractSet
     from node.chain.execution.held_rows import HeldRows
+    from node.chain.execution.worker_protocol import PlainTerms, Verbs
     from node.chain.old_blocks import history_verbs
     from node.chain.pruning import ChainPruner
     from node.runtime.worker_frames import READY, VerbFault, WorkerCall, WorkerReply
@@ -38,7 +39,18 @@ with permanent_imports():
     from pipeline.child_messages import READ_BYTES, dump_message, take_message
     from pipeline.programs import enter
 
-CATCHING_UP: Final = frozenset({"judge_old", "follow", "known", "accounts", "call", "calls", "between", "places"})
+CATCHING_UP: Final = frozenset(
+    {
+        Verbs.VALIDATE_OLD,
+        Verbs.FOLLOW,
+        Verbs.KNOWN,
+        Verbs.ACCOUNTS,
+        Verbs.CALL,
+        Verbs.CALLS,
+        Verbs.BLOCKS_BETWEEN,
+        Verbs.LOCATIONS,
+    }
+)
 """The requests that leave commits in memory. After any other, the daemon may read the database itself."""
 IDLE_S: Final = 2.0
 """Held commits are written after this long without a request."""
@@ -51,7 +63,7 @@ def answer(engine: Engine, held: HeldRows, call: WorkerCall) -> WorkerReply:
         if verb not in CATCHING_UP:
             held.release()
         result = engine.verbs[verb](*arguments)
-        if verb == "places" and any(result):  # the evidence for these transactions is read from the database
+        if verb == Verbs.LOCATIONS and any(result):  # the evidence for these transactions is read from the database
             held.release()
         return WorkerReply(number, VerbFault.NONE, result)
     except InvalidPayloadError as error:
@@ -82,10 +94,13 @@ def serve(connection: socket.socket, engine: Engine, held: HeldRows, pruning: Ch
             connection.sendall(dump_message(answer(engine, held, call), is_binary=True))
 
 
-def _validate_old(engine: Engine, held: HeldRows, pruning: ChainPruner, *arguments: Any) -> None:
-    if pruning.pause_s is None:  # the pruner reads the database itself
-        held.hold()
-    engine.verbs["judge"](*arguments)
+def _add_storage_verbs(engine: Engine, held: HeldRows, pruning: ChainPruner) -> None:
+    def validate_old(terms: PlainTerms, name: bytes, payload: bytes) -> None:
+        if pruning.pause_s is None:  # the pruner reads the database itself
+            held.hold()
+        engine.validate(terms, name, payload)
+
+    engine.verbs |= Verbs.VALIDATE_OLD.handled_by(validate_old) | Verbs.PRUNE.handled_by(pruning.request)
 
 
 def _stop_at_damage(connection: socket.socket, error: DatabaseDamagedError) -> NoReturn:
@@ -112,8 +127,7 @@ def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str, contrac
         evm = Evm(held, spec)
         pruning = ChainPruner(evm, rows)
         engine = Engine(evm, spec)
-        engine.verbs["prune"] = pruning.request
-        engine.verbs["judge_old"] = partial(_validate_old, engine, held, pruning)
+        _add_storage_verbs(engine, held, pruning)
         engine.verbs |= history_verbs(evm, rows, pruning)
         serve(connection, engine, held, pruning)
 

@@ -23,6 +23,7 @@ from consensus.history.succession import NEWEST
 from consensus.ids import Address, Millis, NodeId, SessionId
 from consensus.params import RULES_3
 from node.accounts.rewards_api import RewardsApi
+from node.chain.execution.worker_protocol import Verbs
 from node.chain.follower import Chain
 from node.chain.outbox_rows import OUTBOX, read_wanted
 from node.control.server import ControlServer
@@ -205,7 +206,7 @@ class ChainRetention:
         at = final.snapshots.point
         accounts = first if self._is_asked or at is None else final.past.height_of(at.block) or first
         if accounts:
-            await self._chain.executor.ask("prune", first, accounts, is_compressed)
+            await self._chain.executor.ask(Verbs.PRUNE, first, accounts, is_compressed)
 
     async def archive_earnings(self) -> None:
         """Save the rewards of all final blocks, which the gap before a checkpoint would hide."""

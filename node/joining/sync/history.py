@@ -15,6 +15,7 @@ from consensus.encoding import MalformedError
 from consensus.history.ancestry import key_of
 from consensus.history.catchup import without_signatures
 from consensus.ids import Digest, NodeId
+from node.chain.execution.worker_protocol import Verbs
 from node.chain.executor import PayloadRefusedError
 from node.chain.follower import Chain
 from node.chain.outbox_rows import OPEN, OUTBOX, read_wanted
@@ -60,7 +61,7 @@ class HistoryFetcher:
     async def run(self) -> None:
         """Fetch the blocks that this node had before, and those that prove its sessions, until a peer supplies them."""
         await self._chain.loaded.wait()
-        height = await self._needed_height() if await self._chain.executor.ask("history_start") > 1 else math.inf
+        height = await self._needed_height() if await self._chain.executor.ask(Verbs.HISTORY_START) > 1 else math.inf
         delays = RetryDelays(RETRY_S, LONGEST_RETRY_S)
         while True:
             self._wanted = trio.Event()
@@ -91,7 +92,7 @@ class HistoryFetcher:
 
     async def fetch(self, *, height: float = math.inf, since_s: float = math.inf) -> bool:
         """Fetch the blocks from a height and since a time. Return False if no connected peer has them."""
-        while await self._chain.executor.ask("history_start"):
+        while await self._chain.executor.ask(Verbs.HISTORY_START):
             async with self._lock:
                 first, first_s, parent = await self._oldest()
                 if first <= 1 or (first <= height and (first_s < since_s or since_s == math.inf)):
@@ -106,7 +107,7 @@ class HistoryFetcher:
 
     async def _oldest(self) -> tuple[int, float, Digest | None]:
         """Return the height from which the store and the executor have every block, its time, and its parent."""
-        *_, first = await self._chain.executor.ask("between", 0, 0)
+        *_, first = await self._chain.executor.ask(Verbs.BLOCKS_BETWEEN, 0, 0)
         past = self._participant.finalised.past
         async for _, oldest in self._store.scan("chain", limit=1):  # the store is pruned before the executor
             first = max(first, past.height_of(Digest(oldest)) or 0)
@@ -145,7 +146,7 @@ class HistoryFetcher:
                 name = block.header.parent
                 await trio.lowlevel.checkpoint()
             await self._store.commit(rows)
-            await self._chain.executor.ask("old_payloads", payloads, [*page.receipts])
+            await self._chain.executor.ask(Verbs.OLD_PAYLOADS, payloads, [*page.receipts])
         except (MalformedError, PayloadRefusedError):
             return False
         return True

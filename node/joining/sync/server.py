@@ -16,6 +16,7 @@ from consensus.history.lineage import last_final
 from consensus.history.snapshot import LAST, PROOF, SNAPSHOT_EPOCHS
 from consensus.history.trusted_block import TrustedBlock
 from consensus.records import pack, unpack
+from node.chain.execution.worker_protocol import Verbs
 from node.chain.follower import Chain
 from node.files.failures import FailureStreak
 from node.home.data_directory import Home
@@ -167,7 +168,7 @@ class SyncServer:
         """Return the stored blocks from a height downwards, as far as their receipts are stored too."""
         blocks = await self._blocks(height, min(count, PAGE_BLOCKS), PIECE_BYTES)
         payloads = [block.header.payload for block, _ in blocks]
-        receipts = await self._chain.executor.ask("old_receipts", payloads, PIECE_BYTES) if blocks else []
+        receipts = await self._chain.executor.ask(Verbs.OLD_RECEIPTS, payloads, PIECE_BYTES) if blocks else []
         return HistoryPage(tuple(data for _, data in blocks[: len(receipts)]), tuple(receipts))
 
     async def _blocks(self, top: int, count: int, budget: int) -> list[tuple[Block, bytes]]:

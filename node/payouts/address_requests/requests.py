@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Address, Millis, Network
-from node.chain.execution.worker_protocol import number_of
+from node.chain.execution.worker_protocol import Verbs, number_of
 from node.chain.follower import Chain
 from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
@@ -142,5 +142,5 @@ class RequestBook:
         head = self._chain.head
         words = list[bytes]()
         for at in range(0, len(pairs), PAGE_SLOTS):
-            words += await self._chain.executor.ask("allowances", head, [*map(list, pairs[at : at + PAGE_SLOTS])])
+            words += await self._chain.executor.ask(Verbs.ALLOWANCES, head, pairs[at : at + PAGE_SLOTS])
         return words

@@ -21,7 +21,7 @@ from consensus.ids import Address, Digest
 from consensus.records import pack
 from node.chain.contract_calls import calldata
 from node.chain.execution.genesis import ADDRESSES
-from node.chain.execution.worker_protocol import number_of
+from node.chain.execution.worker_protocol import Verbs, number_of
 from node.chain.follower import Chain, OldBlocks
 from node.exits import CheckFailedError, UnavailableError, UsageError, explain_os_errors
 from node.network_spec.network_file import NetworkTerms, payouts_of, stage_of
@@ -297,11 +297,11 @@ class PayrollCalculator:
         ]
         while self._chain.participant.head().payload != self._chain.head:
             await self._chain.moved()  # query the branch that contains the final block
-        begin, last, name, whole = await self._chain.executor.ask("between", *times)
+        begin, last, name, whole = await self._chain.executor.ask(Verbs.BLOCKS_BETWEEN, *times)
         if self._old_blocks is not None and whole > 1 and (before is None or whole >= begin):
             await progress(f"payout period {span.period}: older blocks")
             await self._old_blocks.fetch(since_s=0 if before is None else times[0])  # the first needs every holder
-            begin, last, name, whole = await self._chain.executor.ask("between", *times)
+            begin, last, name, whole = await self._chain.executor.ask(Verbs.BLOCKS_BETWEEN, *times)
         return begin, last, name, whole
 
     async def _snapshot(
@@ -325,7 +325,7 @@ class PayrollCalculator:
         known = {row.account for row in (rows if before is None else [*rows, *before.rows()])}
         for page in _pages(max(whole, 1 if before is None else begin), begin, last):
             await progress(f"payout period {span.period}: token holders, block {page.start} of {last}")
-            given, registered = await self._chain.executor.ask("named_in", page.start, page.stop - 1)
+            given, registered = await self._chain.executor.ask(Verbs.ACCOUNTS_IN, page.start, page.stop - 1)
             known |= {*map(Address, given)}
             workers |= {*map(Address, registered)} if page.start >= begin else set()
         balances = await self._balances(span, last, sorted(known), progress)
@@ -344,8 +344,8 @@ class PayrollCalculator:
         spender = fee_share_spender(self._terms.network)
         shares = dict[Address, int]()
         for page in _pages(begin, begin, last):
-            approvals = await self._chain.executor.ask("approvals_in", page.start, page.stop - 1, spender)
-            shares |= {account: number_of(word) for account, word in approvals if account in accounts}
+            approvals = await self._chain.executor.ask(Verbs.APPROVALS_IN, page.start, page.stop - 1, spender)
+            shares |= {Address(account): number_of(word) for account, word in approvals if account in accounts}
         return shares
 
     async def _balances(
@@ -359,7 +359,7 @@ class PayrollCalculator:
         for at in range(0, len(accounts), PAGE_ACCOUNTS):
             await progress(f"payout period {span.period}: balances, {at} of {len(accounts)}")
             page = accounts[at : at + PAGE_ACCOUNTS]
-            had = await self._chain.executor.ask("balances", self._chain.head, block, page)
+            had = await self._chain.executor.ask(Verbs.BALANCES, self._chain.head, block, page)
             amounts |= {account: amount for account, word in zip(page, had, strict=True) if (amount := number_of(word))}
         asked = [calldata("LucidToken", "totalSupplyAt", block)]
         (supply,) = await self._chain.executor.calls(self._chain.head, ADDRESSES["LucidToken"], asked)

@@ -1,6 +1,5 @@
 """Old blocks are stored together, and are on disk before the daemon can rely on that."""
 
-from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -55,7 +54,7 @@ class InProcess(Executor):
     def __init__(self, rows, pruner):
         self.spec, self._held = SPEC, HeldRows(rows)
         self._engine = Engine(Evm(self._held, SPEC), SPEC)
-        self._engine.verbs["judge_old"] = partial(worker._validate_old, self._engine, self._held, pruner)
+        worker._add_storage_verbs(self._engine, self._held, pruner)
 
     async def put(self, verb, *arguments):
         return worker.answer(self._engine, self._held, (1, verb, arguments))[1:]
