@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from enum import IntEnum
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -30,6 +31,10 @@ Certificate = x509.Certificate
 
 CERTIFICATES_MAX: Final = 8
 _INTEGER, _OCTETS, _OID, _TIME, _SEQUENCE, _SET, _FIRST = 0x02, 0x04, 0x06, 0x18, 0x30, 0x31, 0xA0
+_SUBJECT_KEY_IDENTIFIER: Final = 0x80
+"""The tag of that choice in a SignerIdentifier."""
+_MILLIS, _MICROS = 0x80, 0x81
+"""The tags of these fields in an Accuracy."""
 _SHA256: Final = "608648016503040201"
 _HASHES: Final = {
     _SHA256: hashes.SHA256(),
@@ -68,6 +73,50 @@ _BAD_CERTIFICATE: Final = (
     x509.UnsupportedGeneralNameType,
 )
 _UNREADABLE: Final = "it is not an RFC 3161 token"
+
+
+class _SignedData(IntEnum):
+    """Positions in a SignedData (RFC 5652, 5.1). The optional `crls` precede the last field."""
+
+    ENCAP_CONTENT_INFO = 2
+    CERTIFICATES = 3
+    SIGNER_INFOS = -1
+
+
+class _SignerInfo(IntEnum):
+    """Positions in a SignerInfo (RFC 5652, 5.3). A token always has the optional `signedAttrs`."""
+
+    SID = 1
+    DIGEST_ALGORITHM = 2
+    SIGNED_ATTRS = 3
+    SIGNATURE_ALGORITHM = 4
+    SIGNATURE = 5
+
+
+class _TstInfo(IntEnum):
+    """Positions in a TSTInfo (RFC 3161, 2.4.2). The fields from `accuracy` on are optional, and told apart by tag."""
+
+    MESSAGE_IMPRINT = 2
+    GEN_TIME = 4
+    ACCURACY = 5
+
+
+class _TbsCertificate(IntEnum):
+    """Positions in a TBSCertificate that states its version (RFC 5280, 4.1)."""
+
+    SERIAL_NUMBER = 1
+    SIGNATURE = 2
+    ISSUER = 3
+    SUBJECT = 5
+    SUBJECT_PUBLIC_KEY_INFO = 6
+
+
+class _PssParameters(IntEnum):
+    """Tag numbers in RSASSA-PSS-params (RFC 4055, 3.1)."""
+
+    HASH_ALGORITHM = 0
+    MASK_GEN_ALGORITHM = 1
+    SALT_LENGTH = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,27 +192,35 @@ def read_token_for(response: bytes, digest: bytes) -> Token:
 
 
 def _read_token(response: bytes, digest: bytes) -> Token:
-    status, *rest = _only(_elements(response)).parts()
-    if status.parts()[0].of(_INTEGER) not in _GRANTED:
+    status_info, *rest = _only(_elements(response)).parts()
+    status, *_ = status_info.parts()
+    if status.of(_INTEGER) not in _GRANTED:
         raise MalformedError("the authority refused the request")
-    signed_data = _only(_only(rest).parts()[1].parts(_FIRST)).parts()
-    content = _only(signed_data[2].parts()[1].parts(_FIRST)).of(_OCTETS)
+    signed_data = _content_of(_only(rest)).parts()
+    content = _content_of(signed_data[_SignedData.ENCAP_CONTENT_INFO]).of(_OCTETS)
     # An authority may repeat a certificate, or add attribute certificates, which have another tag.
-    certificates = [one for one in dict.fromkeys(signed_data[3].parts(_FIRST)) if one.tag == _SEQUENCE]
+    carried = signed_data[_SignedData.CERTIFICATES].parts(_FIRST)
+    certificates = [one for one in dict.fromkeys(carried) if one.tag == _SEQUENCE]
     if len(certificates) > CERTIFICATES_MAX:
         raise ValueError("too many certificates")
-    signer_info = _only(signed_data[-1].parts(_SET)).parts()
-    signer = _only([one for one in certificates if _is_named(one, signer_info[1])])
+    signer_info = _only(signed_data[_SignedData.SIGNER_INFOS].parts(_SET)).parts()
+    signer = _only([one for one in certificates if _is_named(one, signer_info[_SignerInfo.SID])])
     info = _only(_elements(content)).parts()
-    algorithm, imprint = info[2].parts()[0], info[2].parts()[1]
+    hash_algorithm, hashed_message, *_ = info[_TstInfo.MESSAGE_IMPRINT].parts()
     issued_s, latest_s = _times(info)
-    name = _common_name(_certificate_fields(signer)[5])
+    name = _common_name(_certificate_fields(signer)[_TbsCertificate.SUBJECT])
     if not _is_signed(signer_info, content, signer):
         raise MalformedError("its signature does not match, or uses an unsupported algorithm")
-    if algorithm.parts()[0].of(_OID).hex() != _SHA256 or imprint.of(_OCTETS) != digest:
+    if _algorithm_name(hash_algorithm) != _SHA256 or hashed_message.of(_OCTETS) != digest:
         raise MalformedError("it was issued for other data")
-    nonce = next((int.from_bytes(part.content) for part in info[5:] if part.tag == _INTEGER), None)
+    nonce = next((int.from_bytes(part.content) for part in info[_TstInfo.ACCURACY :] if part.tag == _INTEGER), None)
     return Token(response, issued_s, latest_s, name, signer.raw, tuple(one.raw for one in certificates), nonce)
+
+
+def _content_of(content_info: _Element) -> _Element:
+    """Return the content of a ContentInfo or an EncapsulatedContentInfo (RFC 5652, 3 and 5.2)."""
+    _content_type, content, *_ = content_info.parts()
+    return _only(content.parts(_FIRST))
 
 
 def _is_named(certificate: _Element, signer_id: _Element) -> bool:
@@ -171,32 +228,37 @@ def _is_named(certificate: _Element, signer_id: _Element) -> bool:
     with suppress(*_BAD_CERTIFICATE):
         if signer_id.tag == _SEQUENCE:
             fields = _certificate_fields(certificate)
-            return signer_id.content == fields[3].raw + fields[1].raw
+            return signer_id.content == fields[_TbsCertificate.ISSUER].raw + fields[_TbsCertificate.SERIAL_NUMBER].raw
         extensions = x509.load_der_x509_certificate(certificate.raw).extensions
-        return signer_id.of(0x80) == extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+        key_identifier = signer_id.of(_SUBJECT_KEY_IDENTIFIER)
+        return key_identifier == extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
     return False
 
 
 def _certificate_fields(certificate: _Element) -> list[_Element]:
-    return certificate.parts()[0].parts()
+    tbs_certificate, *_ = certificate.parts()
+    return tbs_certificate.parts()
 
 
 def _common_name(name: _Element) -> str:
     pairs = [pair.parts() for group in name.parts() for pair in group.parts(_SET)]
-    names = [pair[1].content for pair in pairs if pair[0].of(_OID).hex() == _COMMON_NAME]
+    names = [values[0].content for kind, *values in pairs if kind.of(_OID).hex() == _COMMON_NAME]
     return re.sub(rb"[^ -~]", b"?", names[0]).decode() if names else "an unnamed authority"
 
 
 def _times(info: Sequence[_Element]) -> tuple[int, int]:
     """Return the time of a TSTInfo in whole seconds, and the latest time that its accuracy allows."""
-    stated = re.fullmatch(rb"(2\d{3})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)(?:\.(\d{1,9}))?Z", info[4].of(_TIME))
+    gen_time = info[_TstInfo.GEN_TIME].of(_TIME)
+    stated = re.fullmatch(rb"(2\d{3})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)(?:\.(\d{1,9}))?Z", gen_time)
     if stated is None:
         raise ValueError("invalid time")
-    year, month, day, hour, minute, second = map(int, stated.groups()[:6])
+    *whole, fraction = stated.groups()
+    year, month, day, hour, minute, second = map(int, whole)
     issued_s = calendar.timegm(datetime(year, month, day, hour, minute, second, tzinfo=UTC).timetuple())
-    nanoseconds = int((stated[7] or b"").ljust(9, b"0"))
-    units = {_INTEGER: 10**9, 0x80: 10**6, 0x81: 10**3}
-    for part in info[5].parts() if len(info) > 5 and info[5].tag == _SEQUENCE else ():
+    nanoseconds = int((fraction or b"").ljust(9, b"0"))
+    units = {_INTEGER: 10**9, _MILLIS: 10**6, _MICROS: 10**3}
+    has_accuracy = len(info) > _TstInfo.ACCURACY and info[_TstInfo.ACCURACY].tag == _SEQUENCE
+    for part in info[_TstInfo.ACCURACY].parts() if has_accuracy else ():
         if part.tag not in units or len(part.content) > 2:
             raise ValueError("invalid accuracy")
         nanoseconds += units[part.tag] * int.from_bytes(part.content)
@@ -205,17 +267,17 @@ def _times(info: Sequence[_Element]) -> tuple[int, int]:
 
 def _is_signed(signer_info: Sequence[_Element], content: bytes, certificate: _Element) -> bool:
     """Return whether the key in a certificate signed `content` as a TSTInfo."""
-    algorithm = _HASHES.get(signer_info[2].parts()[0].of(_OID).hex())
-    pairs = [attribute.parts() for attribute in signer_info[3].parts(_FIRST)]
-    attributes = {pair[0].of(_OID).hex(): pair[1].parts(_SET)[0].content for pair in pairs}
-    signed = bytes([_SET]) + signer_info[3].raw[1:]
-    signature = signer_info[5].of(_OCTETS)
+    algorithm = _HASHES.get(_algorithm_name(signer_info[_SignerInfo.DIGEST_ALGORITHM]))
+    pairs = [attribute.parts() for attribute in signer_info[_SignerInfo.SIGNED_ATTRS].parts(_FIRST)]
+    attributes = {kind.of(_OID).hex(): values.parts(_SET)[0].content for kind, values, *_ in pairs}
+    signed = bytes([_SET]) + signer_info[_SignerInfo.SIGNED_ATTRS].raw[1:]
+    signature = signer_info[_SignerInfo.SIGNATURE].of(_OCTETS)
     if algorithm is None or attributes.get(_CONTENT_TYPE) != bytes.fromhex(_TST_INFO):
         return False
     if attributes.get(_MESSAGE_DIGEST) != hashlib.new(algorithm.name, content).digest():
         return False
     with suppress(*_BAD_CERTIFICATE):
-        _check_signature(certificate, signer_info[4], algorithm, signed, signature)
+        _check_signature(certificate, signer_info[_SignerInfo.SIGNATURE_ALGORITHM], algorithm, signed, signature)
         return True
     return False
 
@@ -224,11 +286,13 @@ def _check_signature(
     certificate: _Element, scheme: _Element, algorithm: hashes.HashAlgorithm | None, message: bytes, signature: bytes
 ) -> None:
     """Raise one of `_BAD_CERTIFICATE` unless a certificate's key signed a message. `algorithm` is its hash."""
-    key = serialization.load_der_public_key(_certificate_fields(certificate)[6].raw)
+    key = serialization.load_der_public_key(
+        _certificate_fields(certificate)[_TbsCertificate.SUBJECT_PUBLIC_KEY_INFO].raw
+    )
     name = _algorithm_name(scheme)
     pss = None
     if name == _RSA_PSS:
-        pss, algorithm = _pss_parameters(scheme.parts()[1])
+        pss, algorithm = _pss_parameters(_algorithm_parameters(scheme))
     algorithm = algorithm or _SIGNED_WITH[name]
     if isinstance(key, rsa.RSAPublicKey) and 2048 <= key.key_size <= 8192 and not key.public_numbers().e >> 64:
         key.verify(signature, message, pss or padding.PKCS1v15(), algorithm)
@@ -239,16 +303,25 @@ def _check_signature(
 
 
 def _algorithm_name(identifier: _Element) -> str:
-    return identifier.parts()[0].of(_OID).hex()
+    algorithm, *_ = identifier.parts()
+    return algorithm.of(_OID).hex()
+
+
+def _algorithm_parameters(identifier: _Element) -> _Element:
+    _algorithm, parameters, *_ = identifier.parts()
+    return parameters
 
 
 def _pss_parameters(parameters: _Element) -> tuple[padding.PSS, hashes.HashAlgorithm]:
     fields = {part.tag - _FIRST: _only(_elements(part.content)) for part in parameters.parts()}
-    salt = int.from_bytes(fields[2].of(_INTEGER)) if 2 in fields else 20
-    if _algorithm_name(fields[1]) != _MGF1 or salt > 1024:
+    salt = (
+        int.from_bytes(fields[_PssParameters.SALT_LENGTH].of(_INTEGER)) if _PssParameters.SALT_LENGTH in fields else 20
+    )
+    mask_algorithm = fields[_PssParameters.MASK_GEN_ALGORITHM]
+    if _algorithm_name(mask_algorithm) != _MGF1 or salt > 1024:
         raise ValueError("unsupported parameters")
-    mask = padding.MGF1(_HASHES[_algorithm_name(fields[1].parts()[1])])
-    return padding.PSS(mask, salt), _HASHES[_algorithm_name(fields[0])]
+    mask = padding.MGF1(_HASHES[_algorithm_name(_algorithm_parameters(mask_algorithm))])
+    return padding.PSS(mask, salt), _HASHES[_algorithm_name(fields[_PssParameters.HASH_ALGORITHM])]
 
 
 def trusted_root(token: Token, roots: Sequence[Certificate]) -> Certificate | None:
@@ -311,9 +384,12 @@ def _has_issued(issuer: Certificate, certificate: Certificate, depth: int, at: d
     with suppress(*_BAD_CERTIFICATE):
         body, scheme, signature = _element_of(certificate).parts()
         fields, above = body.parts(), _element_of(issuer)
-        if fields[3] != _certificate_fields(above)[5] or fields[2] != scheme or signature.content[0]:
+        if fields[_TbsCertificate.ISSUER] != _certificate_fields(above)[_TbsCertificate.SUBJECT]:
             return False
-        _check_signature(above, scheme, None, body.raw, signature.content[1:])
+        unused_bits, signature_bytes = signature.content[0], signature.content[1:]
+        if fields[_TbsCertificate.SIGNATURE] != scheme or unused_bits:
+            return False
+        _check_signature(above, scheme, None, body.raw, signature_bytes)
         limits = issuer.extensions.get_extension_for_class(x509.BasicConstraints).value
         usages = [one.value for one in issuer.extensions if isinstance(one.value, x509.KeyUsage)]
         return (

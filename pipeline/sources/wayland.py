@@ -47,6 +47,41 @@ _REGISTRY = 2
 _READ_BYTES: Final = 1 << 16
 _FDS_MAX: Final = 28
 """The maximum number of descriptors that libwayland sends in one message."""
+_Y_INVERT: Final = 1
+"""A bit in the `flags` event of a screencopy frame."""
+
+
+class _Request:
+    """The opcodes of requests, by interface and name. Each interface numbers its own, so values repeat."""
+
+    DISPLAY_SYNC = 0
+    DISPLAY_GET_REGISTRY = 1
+    REGISTRY_BIND = 0
+    SHM_CREATE_POOL = 0
+    SHM_POOL_CREATE_BUFFER = 0
+    SHM_POOL_DESTROY = 1
+    BUFFER_DESTROY = 0
+    XDG_OUTPUT_MANAGER_GET_XDG_OUTPUT = 1
+    SCREENCOPY_MANAGER_CAPTURE_OUTPUT = 0
+    FRAME_DESTROY = 1
+    FRAME_COPY_WITH_DAMAGE = 2
+
+
+class _Event:
+    """The opcodes of events, named like those of requests."""
+
+    DISPLAY_ERROR = 0
+    REGISTRY_GLOBAL = 0
+    OUTPUT_GEOMETRY = 0
+    OUTPUT_NAME = 4
+    XDG_OUTPUT_LOGICAL_POSITION = 0
+    XDG_OUTPUT_LOGICAL_SIZE = 1
+    XDG_OUTPUT_NAME = 3
+    FRAME_BUFFER = 0
+    FRAME_FLAGS = 1
+    FRAME_READY = 2
+    FRAME_FAILED = 3
+    FRAME_BUFFER_DONE = 6
 
 
 class ScreencopyUnavailableError(NoDisplayError):
@@ -108,7 +143,7 @@ class WaylandSession:
         """File descriptors received with events."""
         try:
             self._socket.connect(path)
-            self._send(_DISPLAY, 1, struct.pack("=I", _REGISTRY))
+            self._send(_DISPLAY, _Request.DISPLAY_GET_REGISTRY, struct.pack("=I", _REGISTRY))
             self._round_trip()
             self._bind()
             for number in self._globals.get(OUTPUT, ()):
@@ -147,12 +182,12 @@ class WaylandSession:
             manager = self._bind_global(XDG_OUTPUTS, number)
             for output in self._outputs:
                 self._described[new := self._new()] = output
-                self._send(manager, 1, struct.pack("=II", new, output))
+                self._send(manager, _Request.XDG_OUTPUT_MANAGER_GET_XDG_OUTPUT, struct.pack("=II", new, output))
 
     def _bind_global(self, interface: str, number: int) -> int:
         new = self._new()
         wanted = pack_string(interface) + struct.pack("=II", self.wanted[interface], new)
-        self._send(_REGISTRY, 0, struct.pack("=I", number) + wanted)
+        self._send(_REGISTRY, _Request.REGISTRY_BIND, struct.pack("=I", number) + wanted)
         return new
 
     def _select_output(self, portion: CaptureTarget) -> int:
@@ -179,7 +214,7 @@ class WaylandSession:
     def _round_trip(self) -> None:
         """Wait until the compositor has processed all requests (a round trip)."""
         asked = self._new()
-        self._send(_DISPLAY, 0, struct.pack("=I", asked))
+        self._send(_DISPLAY, _Request.DISPLAY_SYNC, struct.pack("=I", asked))
         self._awaited = asked
         while self._awaited:
             self._process_events(wait=True)
@@ -210,24 +245,31 @@ class WaylandSession:
                 self._event(thing, head & 0xFFFF, body)
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
-        if thing == _DISPLAY and opcode == 0:
+        if thing == _DISPLAY and opcode == _Event.DISPLAY_ERROR:
             raise NoDisplayError(f"the compositor of {self._name} refuses: {unpack_string(body, 8)}")
-        if thing == _REGISTRY and opcode == 0 and (name := unpack_string(body, 4)) in self._globals:
+        if (
+            thing == _REGISTRY
+            and opcode == _Event.REGISTRY_GLOBAL
+            and (name := unpack_string(body, 4)) in self._globals
+        ):
             self._globals[name].append(struct.unpack_from("=I", body)[0])
         elif thing == self._awaited:
             self._awaited = 0
-        elif thing in self._described and opcode in {0, 1}:  # its position and its size
+        elif thing in self._described and opcode in {
+            _Event.XDG_OUTPUT_LOGICAL_POSITION,
+            _Event.XDG_OUTPUT_LOGICAL_SIZE,
+        }:
             output, pair = self._described[thing], struct.unpack("=ii", body)
             rect = self._logical.get(output, Rect(0, 0, 0, 0))
-            position, size = (pair, rect.size) if opcode == 0 else (rect[:2], pair)
+            position, size = (pair, rect.size) if opcode == _Event.XDG_OUTPUT_LOGICAL_POSITION else (rect[:2], pair)
             self._logical[output] = Rect(0, 0, *size).moved(*position)
         elif thing in self._outputs:
             name, transform = self._outputs[thing]
-            if opcode == 0:
+            if opcode == _Event.OUTPUT_GEOMETRY:
                 transform = struct.unpack_from("=I", body, len(body) - 4)[0]
                 if transform > TRANSFORM_MAX:
                     raise NoDisplayError(f"the Wayland session {self._name} is mirrored and turned: undo one of them")
-            elif opcode == 4:
+            elif opcode == _Event.OUTPUT_NAME:
                 name = unpack_string(body, 0)
             self._outputs[thing] = name, transform
 
@@ -246,7 +288,7 @@ class _MonitorList(WaylandSession):
         return 0
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
-        if thing in self._described and opcode == 3:
+        if thing in self._described and opcode == _Event.XDG_OUTPUT_NAME:
             self._outputs[self._described[thing]] = unpack_string(body), 0
         elif thing not in self._outputs:  # a transform that cannot be captured does not matter here
             super()._event(thing, opcode, body)
@@ -315,7 +357,9 @@ class Compositor(WaylandSession):
 
     def _request_copy(self) -> None:
         self._ready, self._flipped, self._frame = False, False, self._new()
-        self._send(self._manager, 0, struct.pack("=IiI", self._frame, 1, self._output))
+        overlay_cursor = 1
+        arguments = struct.pack("=IiI", self._frame, overlay_cursor, self._output)
+        self._send(self._manager, _Request.SCREENCOPY_MANAGER_CAPTURE_OUTPUT, arguments)
 
     def _copy(self) -> None:
         """Provide a buffer of the size that the compositor announced, and request the copy."""
@@ -328,16 +372,20 @@ class Compositor(WaylandSession):
         if self._shape != self._made:
             size = stride * height
             self._made = self._shape
-            for thing in filter(None, (self._buffer, self._pool)):
-                self._send(thing, 0 if thing == self._buffer else 1)
+            if self._buffer:
+                self._send(self._buffer, _Request.BUFFER_DESTROY)
+            if self._pool:
+                self._send(self._pool, _Request.SHM_POOL_DESTROY)
             fd = os.memfd_create("lucid-screen", os.MFD_CLOEXEC)
             os.ftruncate(fd, size)
             self._memory, self._pool = mmap.mmap(fd, size), self._new()
-            self._send(self._shm, 0, struct.pack("=Ii", self._pool, size), fd)
+            self._send(self._shm, _Request.SHM_CREATE_POOL, struct.pack("=Ii", self._pool, size), fd)
             os.close(fd)
             self._buffer = self._new()
-            self._send(self._pool, 0, struct.pack("=IiiiiI", self._buffer, 0, width, height, stride, form))
-        self._send(self._frame, 2, struct.pack("=I", self._buffer))
+            offset = 0
+            arguments = struct.pack("=IiiiiI", self._buffer, offset, width, height, stride, form)
+            self._send(self._pool, _Request.SHM_POOL_CREATE_BUFFER, arguments)
+        self._send(self._frame, _Request.FRAME_COPY_WITH_DAMAGE, struct.pack("=I", self._buffer))
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         if thing == self._frame:
@@ -346,15 +394,16 @@ class Compositor(WaylandSession):
             super()._event(thing, opcode, body)
 
     def _frame_event(self, opcode: int, body: bytes) -> None:
-        if opcode == 0:
+        if opcode == _Event.FRAME_BUFFER:
             self._shape = struct.unpack("=IIII", body)
-        elif opcode == 1:
-            self._flipped = bool(struct.unpack("=I", body)[0] & 1)
-        elif opcode == 6:
+        elif opcode == _Event.FRAME_FLAGS:
+            self._flipped = bool(struct.unpack("=I", body)[0] & _Y_INVERT)
+        elif opcode == _Event.FRAME_BUFFER_DONE:
             self._copy()
-        elif opcode in {2, 3}:
-            self._send(self._frame, 1)
-            self._ready, self._failures = opcode == 2, 0 if opcode == 2 else self._failures + 1
+        elif opcode in {_Event.FRAME_READY, _Event.FRAME_FAILED}:
+            self._send(self._frame, _Request.FRAME_DESTROY)
+            self._ready = opcode == _Event.FRAME_READY
+            self._failures = 0 if self._ready else self._failures + 1
             if self._failures > FAILURES:
                 raise NoDisplayError(
                     f"the monitor of {self._name} shows nothing: it is switched off", wording=MONITOR_OFF
