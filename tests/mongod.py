@@ -142,9 +142,9 @@ def shared() -> str:
     return _shared_servers.enter_context(servers()).replica_set("rs", range(PORT, PORT + 1))
 
 
-@pytest.fixture(scope="module", autouse=True)
+@pytest.fixture(scope="module")
 def shared_cluster() -> Iterator[None]:
-    """End the shared cluster, if a test has started it, after the last test of a file that imports this fixture."""
+    """End the shared cluster, if a test has started it, after the last test of a file that uses this fixture."""
     with _shared_servers:
         yield
     shared.cache_clear()

@@ -11,10 +11,8 @@ from PIL import Image
 
 from pipeline.child import child
 from tests.system.homes import typed
-from tests.system.programs import folder, program
+from tests.system.programs import program
 from tests.system.waiting import awaited, within
-
-__all__ = ["folder"]
 
 pytestmark = pytest.mark.long
 

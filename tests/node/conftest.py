@@ -1,4 +1,4 @@
-"""Savings for the many tests that run commands or derive keys in this process."""
+"""Shared fixtures, and savings for the many tests that run commands or derive keys in this process."""
 
 import argparse
 import functools
@@ -9,6 +9,12 @@ import pytest
 
 # The modules that copy the vault's cost on import must get the real one.
 from node.wallet import pairing, passphrases, reconnect_phrase, sign_in_factors, vault  # noqa: F401
+from tests.node.backup.machines import disk, machine
+from tests.node.command_line import home, passphrase, recorded, typed
+from tests.node.computers import computer
+from tests.node.named_homes import typed_in
+
+__all__ = ["computer", "disk", "home", "machine", "passphrase", "recorded", "typed", "typed_in"]
 
 # argparse searches the disk for a translation of its headings in each of the 70 parsers that a command line builds.
 argparse._ = functools.cache(argparse._)

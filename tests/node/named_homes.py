@@ -13,7 +13,7 @@ Typed = Callable[..., tuple[int, dict[str, Any], str]]
 
 
 @pytest.fixture
-def typed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Typed:
+def typed_in(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Typed:
     """A function that runs a command with --json in a named data directory and returns (code, JSON, stderr)."""
 
     def type_it(home: str, *words: str | Path) -> tuple[int, dict[str, Any], str]:

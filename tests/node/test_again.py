@@ -17,9 +17,8 @@ from node.sharing.reconnecting.agreements import DAY_MS, Agreements, GuestAgreem
 from node.wallet.reconnect_phrase import pair
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 KEY, PHRASE = b"k" * 32, "lusab babad gutih tugad natag"
 

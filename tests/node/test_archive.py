@@ -30,11 +30,9 @@ from node.wallet.passphrases import unlock
 from pipeline.clock import wall_ms
 from pipeline.proofs.timestamps import MANIFEST
 from tests.node.backup.fake_s3 import KEYS, fake_s3
-from tests.node.computers import computer
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.sessions import small
 
-__all__ = ["computer"]
 pytestmark = pytest.mark.component
 
 

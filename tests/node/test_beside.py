@@ -9,10 +9,9 @@ import trio
 from node.exits import UNAVAILABLE
 from node.home.data_directory import Home
 from node.sessions.open_home import open_store
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.recorders import Recorder
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -12,11 +12,8 @@ import pytest
 from node.cli import main, parser
 from node.home.data_directory import RECEIVING_VERSION
 from pipeline.proofs.bundle import NO_SIGNER
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.system import cut_commands
-
-__all__ = ["home", "passphrase", "recorded", "typed"]
-
 
 pytestmark = pytest.mark.component
 

@@ -20,11 +20,10 @@ from node.store import Delete, Put
 from node.wallet.vault import open_vault, seal_vault
 from node.web.accounts import Accounts, Scope
 from tests.node.backup.machines import files_in, flip_a_bit
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.web.application import new_app
 from tests.node.web.clients import bearer
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -20,9 +20,8 @@ from node.sessions.recording.journal_lock import recording_lock
 from node.store.chunks.files import ChunkFiles
 from node.wallet.passphrases import unlock
 from pipeline.proofs.deletion import Cause
-from tests.node.command_line import Typed, home, passphrase, recorded, row_of, typed
+from tests.node.command_line import Typed, row_of
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -11,9 +11,6 @@ import pytest
 
 from node.exits import CRASHED, NO, UNAVAILABLE, USAGE, CheckFailedError, UsageError
 from node.runtime.entrypoint import explain
-from tests.node.command_line import home, passphrase, recorded, typed
-
-__all__ = ["home", "passphrase", "recorded", "typed"]
 
 pytestmark = pytest.mark.real_start
 

@@ -34,12 +34,11 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.deletion import Cause
 from pipeline.stores import NoSpaceError
 from tests.node.carving import carve
-from tests.node.command_line import home, passphrase, row_of, typed
+from tests.node.command_line import row_of
 from tests.node.sessions.networks import call, held, network_with_storage_nodes, record, until, wait_until_replicated
 from tests.node.sessions.stored_sessions import SECRETS, annotations_on
 from tests.pipeline.sessions import small
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 NOW = Millis(5)
 GONE, KEPT = SessionId(b"g" * 32), SessionId(b"k" * 32)

@@ -10,11 +10,9 @@ from consensus.history.statements import FinalityClaim
 from node.cli import main
 from node.commands.library.finality_text import plain_statement
 from node.home.data_directory import Home
-from tests.node.command_line import home, passphrase, recorded, typed
 from tests.pipeline import films
 from tests.vectors.stored import FOLDER
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

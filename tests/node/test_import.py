@@ -23,11 +23,9 @@ from pipeline.proofs.archive import HANDOVER
 from pipeline.proofs.manifest import Signed
 from pipeline.proofs.timestamps import MANIFEST
 from pipeline.stores import NoSpaceError
-from tests.node.computers import computer
 from tests.node.proofs.long_recordings import record_desktop
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 
-__all__ = ["computer"]
 pytestmark = pytest.mark.component
 
 

@@ -24,10 +24,9 @@ from node.wallet.eras import EraKeyFiles
 from node.wallet.new_home import create_home, unlock_home
 from node.wallet.passphrases import public_node_id
 from node.wallet.vault import open_vault, seal_vault
-from tests.node.backup.machines import Machine, disk, machine
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.backup.machines import Machine
+from tests.node.command_line import Typed
 
-__all__ = ["disk", "home", "machine", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

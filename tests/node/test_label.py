@@ -25,10 +25,9 @@ from node.store import Delete, LegalHoldError
 from node.text.console import format_time
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts, Scope
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.web.application import new_app
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

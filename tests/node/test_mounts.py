@@ -9,10 +9,9 @@ from node.home import mounts
 from node.home.data_directory import Home
 from node.sessions.recording.recorder_api import HomeLedger
 from pipeline.proofs.manifest import sign
-from tests.node.command_line import Typed, passphrase, typed
+from tests.node.command_line import Typed
 from tests.pipeline.sessions import small
 
-__all__ = ["passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 Expect = Callable[[Path], None]

@@ -22,58 +22,55 @@ from node.tron.addresses import format_address
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault
 from node.web.settings.groups import HINTS
-from tests.node.named_homes import Typed, typed
+from tests.node.named_homes import Typed
 from tests.node.network_spec.networks import PAYOUTS
-
-__all__ = ["typed"]
-
 
 pytestmark = pytest.mark.component
 
 
-def test_network_bootstraps_at_creators_onion_and_is_joined_by_file(typed: Typed, tmp_path: Path) -> None:
+def test_network_bootstraps_at_creators_onion_and_is_joined_by_file(typed_in: Typed, tmp_path: Path) -> None:
     file = tmp_path / "first.network"
-    code, made, _ = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
+    code, made, _ = typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
     assert code == 0
     onion = format_multiaddr(multiaddr(onion_of(onion_keys(Home(tmp_path / "a")).current)))
     assert made["bootstrap"] == [{"node": made["author"], "addresses": [onion]}]
-    code, _, _ = typed("c", "init", "--insecure-plaintext-keys", "--network", file, "--quota-gb", "1")
+    code, _, _ = typed_in("c", "init", "--insecure-plaintext-keys", "--network", file, "--quota-gb", "1")
     assert code == 0
     terms = joined_network(Home(tmp_path / "c"))
     assert terms is not None
     assert terms.network.hex() == made["network"]
     assert (Home(tmp_path / "c").config().replicas_gb, Home(tmp_path / "c").config().quota_gb) == (1, 1)
-    assert typed("b", "network", "join", file)[0] == 0
+    assert typed_in("b", "network", "join", file)[0] == 0
     assert joined_network(Home(tmp_path / "b")) == terms
 
 
-def test_update_accepts_only_newer_file_of_same_network(typed: Typed, tmp_path: Path) -> None:
+def test_update_accepts_only_newer_file_of_same_network(typed_in: Typed, tmp_path: Path) -> None:
     first, moved, other = (tmp_path / name for name in ("first", "moved", "other"))
     where = "/ip4/127.0.0.1/tcp/7001", "/ip4/127.0.0.1/tcp/7002"
     local = ("--mode", "devnet", "--transport", "loopback")
-    assert typed("a", "network", "create", "first", *local, "--bootstrap", where[0], "--out", first)[0] == 0
-    assert typed("a", "network", "revise", first, "--bootstrap", where[1], "--out", moved)[0] == 0
-    assert typed("b", "network", "update", first)[0] == 2, "it has joined none"
-    assert typed("b", "network", "create", "first", *local, "--bootstrap", where[0], "--out", other)[0] == 0
-    assert typed("b", "network", "update", first)[0] == 2, "it has not joined that one"
-    assert typed("b", "network", "join", first)[0] == 0
-    assert typed("b", "network", "update", moved)[0] == 0
+    assert typed_in("a", "network", "create", "first", *local, "--bootstrap", where[0], "--out", first)[0] == 0
+    assert typed_in("a", "network", "revise", first, "--bootstrap", where[1], "--out", moved)[0] == 0
+    assert typed_in("b", "network", "update", first)[0] == 2, "it has joined none"
+    assert typed_in("b", "network", "create", "first", *local, "--bootstrap", where[0], "--out", other)[0] == 0
+    assert typed_in("b", "network", "update", first)[0] == 2, "it has not joined that one"
+    assert typed_in("b", "network", "join", first)[0] == 0
+    assert typed_in("b", "network", "update", moved)[0] == 0
     held = joined_network(Home(tmp_path / "b"))
     assert held is not None
     assert held.bootstrap[0].addresses == where[1:]
     for wrong, why in ((first, "not newer"), (other, "another network")):
-        code, _, error = typed("b", "network", "update", wrong)
+        code, _, error = typed_in("b", "network", "update", wrong)
         assert (code, why in error) == (2, True), error
         assert joined_network(Home(tmp_path / "b")) == held
-    code, _, error = typed("b", "network", "join", other)
+    code, _, error = typed_in("b", "network", "join", other)
     assert code == 2, error
     assert joined_network(Home(tmp_path / "b")) == held
 
 
-def test_update_cannot_change_existing_payout_accounts(typed: Typed, tmp_path: Path) -> None:
+def test_update_cannot_change_existing_payout_accounts(typed_in: Typed, tmp_path: Path) -> None:
     first, paying, poor, later = (tmp_path / name for name in ("first", "paying", "poor", "later"))
-    assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[0] == 0
-    assert typed("b", "network", "join", first)[0] == 0
+    assert typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[0] == 0
+    assert typed_in("b", "network", "join", first)[0] == 0
     terms, author = (
         joined_network(Home(tmp_path / "b")),
         open_vault(Home(tmp_path / "a").vault.read_bytes(), None).identity,
@@ -81,29 +78,29 @@ def test_update_cannot_change_existing_payout_accounts(typed: Typed, tmp_path: P
     assert terms is not None
     named = PayingTerms(terms.genesis, 2, terms.issued, terms.bootstrap, PAYOUTS, storage=terms.storage)
     paying.write_text(write_file(seal_terms(named, author), []))
-    assert typed("b", "network", "update", paying)[0] == 0
-    shown = [typed("b", "network", "show", file)[1]["treasury"] for file in (first, paying)]
+    assert typed_in("b", "network", "update", paying)[0] == 0
+    shown = [typed_in("b", "network", "show", file)[1]["treasury"] for file in (first, paying)]
     assert shown == [None, format_address(PAYOUTS.treasury)]
-    assert typed("a", "network", "join", first)[0] == 0
-    assert typed("a", "network", "revise", paying, "--out", later)[0] == 0
+    assert typed_in("a", "network", "join", first)[0] == 0
+    assert typed_in("a", "network", "revise", paying, "--out", later)[0] == 0
     assert joined_network(Home(tmp_path / "a")) == terms, "only `network update` installs payout accounts"
     poor.write_text(write_file(seal_terms(replace(terms, sequence=4), author), []))
-    code, _, error = typed("b", "network", "update", poor)
+    code, _, error = typed_in("b", "network", "update", poor)
     assert (code, "changes the network's payout accounts" in error) == (2, True), error
-    assert typed("b", "network", "update", later)[0] == 0
+    assert typed_in("b", "network", "update", later)[0] == 0
 
 
-def test_revise_keeps_bootstrap_addresses_by_default(typed: Typed, tmp_path: Path) -> None:
+def test_revise_keeps_bootstrap_addresses_by_default(typed_in: Typed, tmp_path: Path) -> None:
     first, later = tmp_path / "first", tmp_path / "later"
-    made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[1]
-    code, revised, error = typed("a", "network", "revise", first, "--out", later)
+    made = typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[1]
+    code, revised, error = typed_in("a", "network", "revise", first, "--out", later)
     assert code == 0, error
     assert revised["sequence"] == made["sequence"] + 1
     assert revised["bootstrap"] == made["bootstrap"] != []
 
 
 @pytest.mark.parametrize("change", ["upgrade --copies 4 --yes", "upgrade --copies 6 --yes", "revise first"])
-def test_authors_next_change_builds_on_its_revision(change, typed, tmp_path, monkeypatch):
+def test_authors_next_change_builds_on_its_revision(change, typed_in, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     old, new = "/ip4/127.0.0.1/tcp/7001", "/ip4/127.0.0.1/tcp/7002"
     for node, command in (
@@ -116,17 +113,17 @@ def test_authors_next_change_builds_on_its_revision(change, typed, tmp_path, mon
         ("b", "update third"),
         ("a", "update third"),
     ):
-        code, _, error = typed(node, "network", *command.split())
+        code, _, error = typed_in(node, "network", *command.split())
         assert code == 0, (command, error)
     held = joined_network(Home(tmp_path / "b"))
     assert (held.sequence, held.bootstrap[0].addresses) == (3, (new,))
     assert joined_network(Home(tmp_path / "a")) == held
 
 
-def test_revise_by_another_node_names_the_author_and_the_alternative(typed: Typed, tmp_path: Path) -> None:
+def test_revise_by_another_node_names_the_author_and_the_alternative(typed_in: Typed, tmp_path: Path) -> None:
     first, later = tmp_path / "first", tmp_path / "later"
-    made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[1]
-    code, _, error = typed("b", "network", "revise", first, "--out", later)
+    made = typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[1]
+    code, _, error = typed_in("b", "network", "revise", first, "--out", later)
     assert (code, later.exists()) == (2, False)
     assert f"only the node that created first, {made['author'][:12]}" in error
     assert "network invite" in error
@@ -144,25 +141,25 @@ def test_revise_by_another_node_names_the_author_and_the_alternative(typed: Type
     ],
 )
 def test_join_sets_replica_capacity_and_no_other_setting(
-    settings: str | None, words: tuple[str, ...], offered: int, typed: Typed, tmp_path: Path
+    settings: str | None, words: tuple[str, ...], offered: int, typed_in: Typed, tmp_path: Path
 ) -> None:
     file, home = tmp_path / "first", Home(tmp_path / "b")
-    assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[0] == 0
+    assert typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[0] == 0
     if settings is not None:
         (home.path / "config.toml").write_text(settings)
     before = home.config()
-    code, joined_it, error = typed("b", "network", "join", file, *words)
+    code, joined_it, error = typed_in("b", "network", "join", file, *words)
     assert code == 0, error
     assert joined_it["replicas_gb"] == home.config().replicas_gb == offered
     assert replace(home.config(), replicas_gb=0) == replace(before, replicas_gb=0), "nothing else has changed"
 
 
 def test_join_prompts_for_capacity_on_terminal_or_uses_default(
-    typed: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    typed_in: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "first"
-    assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[0] == 0
-    assert typed("a", "network", "join", file)[1]["replicas_gb"] >= 1
+    assert typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[0] == 0
+    assert typed_in("a", "network", "join", file)[1]["replicas_gb"] >= 1
     questions: list[str] = []
 
     def answer(question: str) -> str:
@@ -190,36 +187,36 @@ def test_join_prompts_for_capacity_on_terminal_or_uses_default(
         (("--mode", "sandbox", "--set", "weather=7"), "not a network parameter"),
     ],
 )
-def test_invalid_network_is_not_created(words: tuple[str, ...], why: str, typed: Typed, tmp_path: Path) -> None:
-    code, result, error = typed("a", "network", "create", "first", *words, "--out", tmp_path / "file")
+def test_invalid_network_is_not_created(words: tuple[str, ...], why: str, typed_in: Typed, tmp_path: Path) -> None:
+    code, result, error = typed_in("a", "network", "create", "first", *words, "--out", tmp_path / "file")
     assert code == 2
     assert why in error + str(result)
     assert not (tmp_path / "file").exists()
 
 
-def test_modified_file_is_rejected_and_create_never_overwrites(typed: Typed, tmp_path: Path) -> None:
+def test_modified_file_is_rejected_and_create_never_overwrites(typed_in: Typed, tmp_path: Path) -> None:
     file = tmp_path / "file"
-    made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[1]
-    code, _, error = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
+    made = typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[1]
+    code, _, error = typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
     assert (code, "already exists" in error) == (2, True)
     body = [line for line in file.read_text().splitlines() if line and not line.startswith("#")]
     spot = body[0][len(body[0]) // 2]
     file.write_text(file.read_text().replace(body[0], body[0].replace(spot, "A" if spot != "A" else "B")))
     for command in ("show", "join"):
-        code, _, error = typed("b", "network", command, file)
+        code, _, error = typed_in("b", "network", command, file)
         assert code != 0, error
     assert joined_network(Home(tmp_path / "b")) is None
     assert made["network"]
 
 
-def test_restored_keys_count_as_unused_on_network_they_create(typed: Typed, tmp_path: Path) -> None:
+def test_restored_keys_count_as_unused_on_network_they_create(typed_in: Typed, tmp_path: Path) -> None:
     phrase = tmp_path / "phrase"
     phrase.write_text("correct horse")
-    assert typed("a", "keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", phrase)[0] == 0
-    assert typed("c", "--passphrase-file", phrase, "keys", "import", tmp_path / "keys")[0] == 0
+    assert typed_in("a", "keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", phrase)[0] == 0
+    assert typed_in("c", "--passphrase-file", phrase, "keys", "import", tmp_path / "keys")[0] == 0
     identity = open_vault((tmp_path / "c" / "vault").read_bytes(), b"correct horse").identity
     has_signed = [EraKeyFiles(tmp_path / "c" / "eras", identity, NO_NETWORK).has_signed]
-    made = typed(
+    made = typed_in(
         "c", "--passphrase-file", phrase, "network", "create", "new", "--mode", "sandbox", "--out", tmp_path / "n"
     )
     assert made[0] == 0
@@ -227,20 +224,20 @@ def test_restored_keys_count_as_unused_on_network_they_create(typed: Typed, tmp_
     assert has_signed == [True, False], "else it would wait for others to show it the chain"
 
 
-def test_create_joins_and_a_following_join_succeeds_once(typed: Typed, tmp_path: Path) -> None:
+def test_create_joins_and_a_following_join_succeeds_once(typed_in: Typed, tmp_path: Path) -> None:
     file, home = tmp_path / "file", Home(tmp_path / "a")
-    made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file, "--replicas-gb", "2")[1]
+    made = typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", file, "--replicas-gb", "2")[1]
     assert (made["joined"], made["rules"], home.config().replicas_gb) == (True, 3, 2)
-    assert typed("a", "network", "invite")[1]["addresses"] == made["bootstrap"][0]["addresses"]
-    assert typed("a", "record", "--input", file)[0] == 0
-    assert typed("a", "network", "join", file, "--replicas-gb", "5")[0] == 0
-    assert typed("a", "network", "join", file, "--replicas-gb", "6")[0] == 2
+    assert typed_in("a", "network", "invite")[1]["addresses"] == made["bootstrap"][0]["addresses"]
+    assert typed_in("a", "record", "--input", file)[0] == 0
+    assert typed_in("a", "network", "join", file, "--replicas-gb", "5")[0] == 0
+    assert typed_in("a", "network", "join", file, "--replicas-gb", "6")[0] == 2
     assert home.config().replicas_gb == 5
 
 
-def test_created_network_is_replaced_only_while_alone_and_unconfirmed(typed: Typed, tmp_path: Path) -> None:
+def test_created_network_is_replaced_only_while_alone_and_unconfirmed(typed_in: Typed, tmp_path: Path) -> None:
     def create(home: str, name: str, *words: str) -> bool:
-        code, made, _ = typed(home, "network", "create", name, "--mode", "sandbox", "--out", tmp_path / name, *words)
+        code, made, _ = typed_in(home, "network", "create", name, "--mode", "sandbox", "--out", tmp_path / name, *words)
         assert code == 0
         return bool(made["joined"])
 
@@ -250,22 +247,22 @@ def test_created_network_is_replaced_only_while_alone_and_unconfirmed(typed: Typ
 
     assert (create("a", "zero", "--no-join"), joined("a")) == (False, None)
     assert (create("a", "one"), create("a", "two"), joined("a")) == (True, True, "two")
-    assert (typed("a", "network", "join", tmp_path / "one")[0], joined("a")) == (0, "one")
+    assert (typed_in("a", "network", "join", tmp_path / "one")[0], joined("a")) == (0, "one")
     assert (create("a", "three"), joined("a")) == (False, "one")
     assert create("b", "four")
-    assert typed("b", "record", "--input", tmp_path / "one")[0] == 0
+    assert typed_in("b", "record", "--input", tmp_path / "one")[0] == 0
     write_contacts(Home(tmp_path / "b").contacts, (MemberContact(NodeId(bytes(32))),))
-    assert (typed("b", "network", "join", tmp_path / "one")[0], joined("b")) == (2, "four")
+    assert (typed_in("b", "network", "join", tmp_path / "one")[0], joined("b")) == (2, "four")
 
 
 def test_join_prints_the_admit_command_without_a_passphrase(
-    typed: Typed, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    typed_in: Typed, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "phrase").write_text("correct horse")
-    identity = typed("c", "--passphrase-file", tmp_path / "phrase", "init")[1]["identity"]
+    identity = typed_in("c", "--passphrase-file", tmp_path / "phrase", "init")[1]["identity"]
     for home, rules in (("b", "1"), ("c", "2")):
         file = tmp_path / rules
-        assert typed("a", "network", "create", "first", "--mode", "sandbox", "--rules", rules, "--out", file)[0] == 0
+        assert typed_in("a", "network", "create", "first", "--mode", "sandbox", "--rules", rules, "--out", file)[0] == 0
         assert main(["--home", str(tmp_path / home), "network", "join", str(file)]) == 0
         printed = capsys.readouterr().out
         assert f"rules      {rules}\n" in printed
@@ -283,17 +280,17 @@ def test_join_prints_the_admit_command_without_a_passphrase(
         ("--rules 2", 2, 3, 0),
     ],
 )
-def test_storage_terms_of_a_new_network(typed: Typed, tmp_path: Path, options, version, copies, lease_days) -> None:
+def test_storage_terms_of_a_new_network(typed_in: Typed, tmp_path: Path, options, version, copies, lease_days) -> None:
     file = tmp_path / "file"
-    assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file, *options.split())[0] == 0
+    assert typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", file, *options.split())[0] == 0
     assert file.read_text().startswith(f"lucid-network {version}\n")
-    for shown in (typed("b", "network", "join", file)[1], typed("a", "network", "invite")[1]):
+    for shown in (typed_in("b", "network", "join", file)[1], typed_in("a", "network", "invite")[1]):
         assert (shown["copies"], shown["lease_ms"]) == (copies, lease_days * 86_400_000 or None)
 
 
 @pytest.mark.parametrize("options", ["", "--copies 3", "--copies 3 --lease none", "--rules 2"])
 def test_create_says_when_an_old_release_cannot_join(
-    typed: Typed, tmp_path: Path, capsys, monkeypatch, options
+    typed_in: Typed, tmp_path: Path, capsys, monkeypatch, options
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert main(["--home", "a", "network", "create", "club", "--mode", "sandbox", "--no-join", *options.split()]) == 0
@@ -301,19 +298,19 @@ def test_create_says_when_an_old_release_cannot_join(
     assert ("For 0.4.0, create the network with --copies 3 --lease none" in capsys.readouterr().out) == is_too_new
 
 
-def test_mistyped_storage_terms_are_refused(typed: Typed, tmp_path: Path) -> None:
+def test_mistyped_storage_terms_are_refused(typed_in: Typed, tmp_path: Path) -> None:
     create = ("a", "network", "create", "first", "--mode", "sandbox", "--out", tmp_path / "file")
     for option in ("--copies=2", "--copies=8", "--lease=2", "--lease=0d", "--lease=101y"):
         with pytest.raises(SystemExit, match="2"):
-            typed(*create, option)
+            typed_in(*create, option)
     for option in ("--lease=24m", "--lease=29d"):
-        assert "at least 30 days" in typed(*create, option)[2]
+        assert "at least 30 days" in typed_in(*create, option)[2]
     assert not (tmp_path / "file").exists()
 
 
-def test_every_large_offer_is_told_where_earning_stops(typed: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
+def test_every_large_offer_is_told_where_earning_stops(typed_in: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
-    assert typed("b", "network", "create", "other", "--mode", "sandbox", "--no-join")[0] == 0
+    assert typed_in("b", "network", "create", "other", "--mode", "sandbox", "--no-join")[0] == 0
     for command in (
         "a network create club --mode sandbox --replicas-gb 500",
         "b network join club.network --replicas-gb 500",
@@ -334,23 +331,23 @@ def test_estimate_of_where_earning_stops_follows_the_stored_replicas() -> None:
     assert "about 4.1 GB" in next(describe_uncredited(10**10, 10_000, 5 * 10**9))
 
 
-def test_show_defaults_to_the_joined_network(typed: Typed, tmp_path: Path) -> None:
-    code, _, error = typed("a", "network", "show")
+def test_show_defaults_to_the_joined_network(typed_in: Typed, tmp_path: Path) -> None:
+    code, _, error = typed_in("a", "network", "show")
     assert (code, "has not joined" in error) == (2, True)
-    assert typed("a", "network", "create", "club", "--mode", "sandbox", "--out", tmp_path / "file")[0] == 0
-    assert typed("a", "network", "show") == typed("b", "network", "show", tmp_path / "file")
+    assert typed_in("a", "network", "create", "club", "--mode", "sandbox", "--out", tmp_path / "file")[0] == 0
+    assert typed_in("a", "network", "show") == typed_in("b", "network", "show", tmp_path / "file")
 
 
-def test_upgrade_says_that_it_repeats_the_storage_terms(typed: Typed, tmp_path: Path, monkeypatch) -> None:
+def test_upgrade_says_that_it_repeats_the_storage_terms(typed_in: Typed, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
-    assert typed("a", "network", "create", "club", "--mode", "sandbox")[0] == 0
-    warnings = [typed("a", "network", "upgrade", "--copies", copies)[2] for copies in "45"]
+    assert typed_in("a", "network", "create", "club", "--mode", "sandbox")[0] == 0
+    warnings = [typed_in("a", "network", "upgrade", "--copies", copies)[2] for copies in "45"]
     assert ["the copies and the lease stay" in text for text in warnings] == [False, True]
 
 
-def test_commands_say_what_to_do_next(typed, tmp_path, monkeypatch, capsys):
+def test_commands_say_what_to_do_next(typed_in, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    assert typed("a", "network", "create", "club", "--mode", "sandbox")[0] == 0
+    assert typed_in("a", "network", "create", "club", "--mode", "sandbox")[0] == 0
     PeerNames(Home(tmp_path / "a").names).set("b" * 64, "Bob")
     for words, code, expected in (
         ("network upgrade --copies 4 --yes", 0, "has it:\n  lucid-node network update\n"),
@@ -363,7 +360,7 @@ def test_commands_say_what_to_do_next(typed, tmp_path, monkeypatch, capsys):
 
 
 @pytest.mark.parametrize("offer", [1, 500])
-def test_offer_beyond_the_disk_is_pointed_out(offer: int, typed: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
+def test_offer_beyond_the_disk_is_pointed_out(offer: int, typed_in: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("node.store.chunks.replicas.free_bytes", lambda _: 80 * 10**9)
     for command in (
@@ -371,14 +368,14 @@ def test_offer_beyond_the_disk_is_pointed_out(offer: int, typed: Typed, tmp_path
         f"b network join club.network --replicas-gb {offer}",
         f"c init --insecure-plaintext-keys --network club.network --quota-gb {offer}",
     ):
-        code, _, warnings = typed(*command.split())
+        code, _, warnings = typed_in(*command.split())
         assert (code, "GB is free for them" in warnings) == (0, offer == 500), command
     main(["--home", "b", "status"])
     assert ("GB more will fit" in capsys.readouterr().out) == (offer == 500)
 
 
-def test_offer_that_looks_like_copies_is_explained(typed: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
+def test_offer_that_looks_like_copies_is_explained(typed_in: Typed, tmp_path: Path, capsys, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     assert main(["--home", "a", "network", "create", "club", "--mode", "sandbox", "--replicas", "4"]) == 0
     assert "means 4 GB of disk space. The network keeps 5 copies" in capsys.readouterr().out
-    assert typed("a", "store", "limit", "ab" * 32, "5", "MB")[1]["limit"] == 5_000_000
+    assert typed_in("a", "store", "limit", "ab" * 32, "5", "MB")[1]["limit"] == 5_000_000

@@ -12,9 +12,6 @@ from node.sharing.connections.guests import display_name
 from node.text import value_parsers
 from node.text.console import one_line
 from node.text.ordinary_text import clean_line, fold_text, is_ordinary_line, normalise_text, validate_text
-from tests.node.command_line import home, passphrase, recorded, typed
-
-__all__ = ["home", "passphrase", "recorded", "typed"]
 
 PERSIAN = "می\u200cخواهم"
 FAMILY = "👩\u200d👩\u200d👧"

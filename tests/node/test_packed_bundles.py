@@ -23,12 +23,10 @@ from pipeline.proofs.bundle import verify_bundle
 from pipeline.proofs.packaging import GROWTH_MAX, RECORD_GROWTH_MAX, unpack_bundle
 from pipeline.proofs.repacked import EXTENDED_HEADER_BYTES_MAX, PackagingError, tar_files
 from pipeline.stream import Stream
-from tests.node.command_line import home, passphrase, recorded, typed
 from tests.pipeline import films
 from tests.pipeline.packagings import PHRASE, playable, readable, refused, tarred, zipped
 from tests.pipeline.sessions import archived, retold, seal, small, terms
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 PARTS = small().parts()

@@ -18,9 +18,8 @@ from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
 from node.wallet.pairing import CODE_LETTERS, Cost, Offer, new_code, seal
 from node.wallet.passphrases import unlock
-from tests.node.named_homes import Typed, typed
+from tests.node.named_homes import Typed
 
-__all__ = ["typed"]
 pytestmark = pytest.mark.component
 BARE = "--insecure-plaintext-keys"
 
@@ -32,12 +31,12 @@ def cheap_codes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def offered(typed: Typed, tmp_path: Path) -> dict[str, Any]:
+def offered(typed_in: Typed, tmp_path: Path) -> dict[str, Any]:
     """A pairing offer from node "a", which has joined a network. The offer and its code are written to files."""
     network = tmp_path / "network"
-    assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", network)[0] == 0
-    assert typed("a", "network", "join", network)[0] == 0
-    code, result, _ = typed("a", "pair", "offer", "--out", tmp_path / "offer", "--name", "desk")
+    assert typed_in("a", "network", "create", "first", "--mode", "sandbox", "--out", network)[0] == 0
+    assert typed_in("a", "network", "join", network)[0] == 0
+    code, result, _ = typed_in("a", "pair", "offer", "--out", tmp_path / "offer", "--name", "desk")
     assert code == 0
     (tmp_path / "code").write_text(result["code"])
     return result
@@ -47,13 +46,15 @@ def paired(typed: Typed, folder: Path, home: str, offer: str = "offer", code: st
     return typed(home, "init", BARE, "--pair", folder / offer, "--code-file", folder / code, "--name", home)
 
 
-def test_paired_device_has_owners_keys_and_own_identity(offered: dict[str, Any], typed: Typed, tmp_path: Path) -> None:
+def test_paired_device_has_owners_keys_and_own_identity(
+    offered: dict[str, Any], typed_in: Typed, tmp_path: Path
+) -> None:
     file = tmp_path / "offer"
     assert 3_500_000 < offered["expires"] - time.time() * 1000 <= 3_600_000
     first = unlock(Home(tmp_path / "a"), None)
     copy = file.read_text()
     assert not any(master.hex() in copy for master in first.masters)
-    code, result, _ = paired(typed, tmp_path, "laptop")
+    code, result, _ = paired(typed_in, tmp_path, "laptop")
     assert (code, result["paired_with"]) == (0, first.identity.public.hex())
     second = unlock(Home(tmp_path / "laptop"), None)
     assert second.masters == first.masters
@@ -61,7 +62,7 @@ def test_paired_device_has_owners_keys_and_own_identity(offered: dict[str, Any],
     assert joined_network(Home(tmp_path / "laptop")) == joined_network(Home(tmp_path / "a")), (
         "the offer brings the network"
     )
-    code, listed, _ = typed("laptop", "pair", "devices")
+    code, listed, _ = typed_in("laptop", "pair", "devices")
     assert code == 0
     names = [(row["name"], row["node"]) for row in listed["devices"]]
     assert names == [("desk", first.identity.public.hex()), ("laptop", second.identity.public.hex())]
@@ -69,16 +70,16 @@ def test_paired_device_has_owners_keys_and_own_identity(offered: dict[str, Any],
 
     # An offer is single-use, so its file is deleted. Reuse of a copy is detected later.
     assert not file.exists()
-    code, _, stderr = paired(typed, tmp_path, "third")
+    code, _, stderr = paired(typed_in, tmp_path, "third")
     assert (code, "deleted after its first use" in stderr) == (3, True)
     assert not (tmp_path / "third").exists()
 
 
-def test_reuse_of_copied_offer_is_detected(offered: dict[str, Any], typed: Typed, tmp_path: Path) -> None:
+def test_reuse_of_copied_offer_is_detected(offered: dict[str, Any], typed_in: Typed, tmp_path: Path) -> None:
     (tmp_path / "copy").write_text((tmp_path / "offer").read_text())
-    assert paired(typed, tmp_path, "laptop")[0] == paired(typed, tmp_path, "thief", "copy")[0] == 0
+    assert paired(typed_in, tmp_path, "laptop")[0] == paired(typed_in, tmp_path, "thief", "copy")[0] == 0
     sync_index(tmp_path / "thief", tmp_path / "laptop")
-    code, listed, _ = typed("laptop", "pair", "devices")
+    code, listed, _ = typed_in("laptop", "pair", "devices")
     assert (code, listed["ok"]) == (1, False)
     assert {row["name"]: row["reused"] for row in listed["devices"]} == {"desk": False, "laptop": True, "thief": True}
 
@@ -134,11 +135,11 @@ def change(folder: Path) -> None:
     ],
 )
 def test_invalid_offer_or_code_changes_nothing(
-    breaks: Break, code: int, sentence: str, offered: dict[str, Any], typed: Typed, tmp_path: Path
+    breaks: Break, code: int, sentence: str, offered: dict[str, Any], typed_in: Typed, tmp_path: Path
 ) -> None:
     breaks(tmp_path)
     before = (tmp_path / "offer").read_bytes()
-    result, _, stderr = paired(typed, tmp_path, "laptop")
+    result, _, stderr = paired(typed_in, tmp_path, "laptop")
     assert (result, stderr.count("\n")) == (code, 1)
     assert sentence in stderr
     assert not (tmp_path / "laptop").exists()
@@ -146,17 +147,17 @@ def test_invalid_offer_or_code_changes_nothing(
 
 
 def test_qr_code_text_pairs_and_existing_files_are_not_overwritten(
-    offered: dict[str, Any], typed: Typed, tmp_path: Path
+    offered: dict[str, Any], typed_in: Typed, tmp_path: Path
 ) -> None:
     text = (tmp_path / "offer").read_text().strip()
     words = ("init", BARE, "--pair", text.upper(), "--code-file", tmp_path / "code")
-    assert typed("b", *words)[0] == 2, "a home is there"
-    assert typed("c", *words, "--network", tmp_path / "network")[0] == 2, "the offer names it"
+    assert typed_in("b", *words)[0] == 2, "a home is there"
+    assert typed_in("c", *words, "--network", tmp_path / "network")[0] == 2, "the offer names it"
     assert not (tmp_path / "c").exists()
-    assert typed("c", *words)[0] == 0
+    assert typed_in("c", *words)[0] == 0
     assert unlock(Home(tmp_path / "c"), None).masters == unlock(Home(tmp_path / "a"), None).masters
-    assert typed("a", "pair", "offer", "--out", tmp_path / "offer")[0] == 2, "a file is there"
-    assert typed("b", "pair", "devices")[1]["devices"] == []
+    assert typed_in("a", "pair", "offer", "--out", tmp_path / "offer")[0] == 2, "a file is there"
+    assert typed_in("b", "pair", "devices")[1]["devices"] == []
     assert main(["--home", str(tmp_path / "nowhere"), "pair", "devices"]) == 3
 
 
@@ -172,14 +173,14 @@ def states(typed: Typed, home: str) -> dict[str, str]:
 
 
 def test_rotation_names_the_devices_and_an_offer_reconnects_them(
-    offered: dict[str, Any], typed: Typed, tmp_path: Path
+    offered: dict[str, Any], typed_in: Typed, tmp_path: Path
 ) -> None:
-    code, _, stderr = paired(typed, tmp_path, "laptop")
+    code, _, stderr = paired(typed_in, tmp_path, "laptop")
     assert (code, "only through a network" in stderr) == (0, False)
-    assert typed("b", "keys", "rotate")[1]["reconnect"] == []
-    code, result, stderr = typed("laptop", "keys", "rotate")
+    assert typed_in("b", "keys", "rotate")[1]["reconnect"] == []
+    code, result, stderr = typed_in("laptop", "keys", "rotate")
     assert (code, result["reconnect"], "no longer shared with desk" in stderr) == (0, ["desk"], True)
-    assert states(typed, "laptop") == {"desk": "behind", "laptop": "this"}
+    assert states(typed_in, "laptop") == {"desk": "behind", "laptop": "this"}
     assert "the keys were rotated here" in load_failures(tmp_path / "laptop")["devices"]
 
     vaults = {home: Home(tmp_path / home).vault.read_bytes() for home in ("a", "b", "laptop")}
@@ -188,51 +189,53 @@ def test_rotation_names_the_devices_and_an_offer_reconnects_them(
         ("b", "laptop", "never paired with"),
         ("laptop", "laptop", "accept it on the other one"),
     ):
-        code, _, stderr = accepted(typed, tmp_path, home, origin)
+        code, _, stderr = accepted(typed_in, tmp_path, home, origin)
         assert (code, sentence in stderr, (tmp_path / "again").exists()) == (2, True, True), stderr
     assert vaults == {home: Home(tmp_path / home).vault.read_bytes() for home in vaults}
 
-    assert typed("a", "keys", "rotate")[0] == 0
+    assert typed_in("a", "keys", "rotate")[0] == 0
     before, offering = (unlock(Home(tmp_path / home), None) for home in ("a", "laptop"))
-    code, result, _ = accepted(typed, tmp_path, "a", "laptop")
+    code, result, _ = accepted(typed_in, tmp_path, "a", "laptop")
     assert (code, result["generations"], (tmp_path / "again").exists()) == (0, 3, False)
     assert unlock(Home(tmp_path / "a"), None) == replace(before, masters=(*before.masters, offering.masters[-1]))
 
 
-def test_rotation_succeeds_although_the_devices_cannot_be_listed(typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rotation_succeeds_although_the_devices_cannot_be_listed(
+    typed_in: Typed, monkeypatch: pytest.MonkeyPatch
+) -> None:
     unreachable = Mock(side_effect=UnavailableError("the store is unreachable"))
     monkeypatch.setattr("node.commands.storage.keys.devices_to_reconnect", unreachable)
-    code, _, stderr = typed("a", "keys", "rotate")
+    code, _, stderr = typed_in("a", "keys", "rotate")
     assert (code, "cannot be listed: the store is unreachable" in stderr) == (0, True)
 
 
 def test_no_offer_is_made_between_a_removal_and_the_rotation(
-    offered: dict[str, Any], typed: Typed, tmp_path: Path
+    offered: dict[str, Any], typed_in: Typed, tmp_path: Path
 ) -> None:
-    assert paired(typed, tmp_path, "laptop")[0] == 0
-    code, _, stderr = typed("laptop", "pair", "remove", "laptop")
+    assert paired(typed_in, tmp_path, "laptop")[0] == 0
+    code, _, stderr = typed_in("laptop", "pair", "remove", "laptop")
     assert (code != 0, "no other device is called laptop" in stderr) == (True, True)
-    code, result, stderr = typed("laptop", "pair", "remove", "Desk")
+    code, result, stderr = typed_in("laptop", "pair", "remove", "Desk")
     assert (code, result["needs_rotation"], "keys rotate" in stderr) == (0, True, True)
-    code, _, stderr = typed("laptop", "pair", "offer", "--out", tmp_path / "next")
+    code, _, stderr = typed_in("laptop", "pair", "offer", "--out", tmp_path / "next")
     assert (code, "keys rotate" in stderr, (tmp_path / "next").exists()) == (3, True, False)
-    assert typed("laptop", "keys", "rotate")[1]["reconnect"] == []
-    assert (states(typed, "laptop")["desk"], load_failures(tmp_path / "laptop")) == ("removed", {})
-    assert typed("laptop", "pair", "offer", "--out", tmp_path / "next")[0] == 0
+    assert typed_in("laptop", "keys", "rotate")[1]["reconnect"] == []
+    assert (states(typed_in, "laptop")["desk"], load_failures(tmp_path / "laptop")) == ("removed", {})
+    assert typed_in("laptop", "pair", "offer", "--out", tmp_path / "next")[0] == 0
 
 
 def test_deletion_without_a_daemon_names_the_other_devices(
-    offered: dict[str, Any], typed: Typed, tmp_path: Path
+    offered: dict[str, Any], typed_in: Typed, tmp_path: Path
 ) -> None:
-    assert paired(typed, tmp_path, "laptop")[0] == 0
+    assert paired(typed_in, tmp_path, "laptop")[0] == 0
     (tmp_path / "input").write_bytes(b"frame" * 100)
-    session = typed("laptop", "record", "--input", tmp_path / "input")[1]["session"]
-    code, result, stderr = typed("laptop", "delete", session, "--yes")
+    session = typed_in("laptop", "record", "--input", tmp_path / "input")[1]["session"]
+    code, result, stderr = typed_in("laptop", "delete", session, "--yes")
     assert (code, result["unheard"], "not heard from desk" in stderr) == (0, ["desk"], True)
 
 
-def test_pairing_without_a_network_says_that_it_needs_one(typed: Typed, tmp_path: Path) -> None:
-    offer = typed("a", "pair", "offer", "--out", tmp_path / "offer")
+def test_pairing_without_a_network_says_that_it_needs_one(typed_in: Typed, tmp_path: Path) -> None:
+    offer = typed_in("a", "pair", "offer", "--out", tmp_path / "offer")
     (tmp_path / "code").write_text(offer[1]["code"])
-    for code, _, stderr in (offer, paired(typed, tmp_path, "laptop"), typed("a", "pair", "devices")):
+    for code, _, stderr in (offer, paired(typed_in, tmp_path, "laptop"), typed_in("a", "pair", "devices")):
         assert (code, "only through a network" in stderr) == (0, True)

@@ -8,11 +8,10 @@ from node.commands.desktop.share_terminal import describe_event
 from node.home.data_directory import Home
 from node.home.peer_names import NAME_MAX, PeerNames
 from node.web.accounts import ROLES
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 from tests.node.web.clients import served, signed_in
 from tests.node.web.shared_desktops import DESK
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 ANN, BOB = "ab" * 32, "ab" * 31 + "cd"

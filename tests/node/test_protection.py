@@ -30,10 +30,9 @@ from node.sessions.summaries import Summary
 from node.store import Put
 from pipeline.clock import wall_ms
 from tests.node.alerts.stored_rows import commit
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.health.daemon_status import DAEMON_STATUS
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

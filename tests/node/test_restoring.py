@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 
 from node.store.chunks.files import ChunkFiles
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 CHUNKS = ("--chunk-bytes", "65536:131072")
 

@@ -20,9 +20,8 @@ from node.store import Delete, Put
 from pipeline.clock import ClockSet
 from pipeline.proofs.manifest import Closer, Manifest, Signed
 from tests.node.alerts.stored_rows import commit
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 SetDay = Callable[[float], None]
 

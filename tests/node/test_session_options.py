@@ -6,10 +6,8 @@ import pytest
 
 from node.cli import main, parser
 from node.exits import UsageError
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 from tests.node.sharing.linked import LINK
-
-__all__ = ["home", "passphrase", "typed"]
 
 
 @pytest.mark.component

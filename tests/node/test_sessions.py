@@ -22,10 +22,9 @@ from node.sessions.summaries import TABLE
 from node.store import Delete, Key, Put
 from pipeline.programs import python_command
 from tests.bench.sessions import BEGAN_MS, EVERY_MS, fill
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 from tests.node.proofs.long_recordings import record_desktop
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 COUNT = 30

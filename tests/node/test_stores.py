@@ -7,11 +7,12 @@ import pytest
 
 from tests import mongod
 from tests.mongod import shared_cluster
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.store.mongo_homes import url
 
-__all__ = ["home", "passphrase", "recorded", "shared_cluster", "typed", "url"]
-pytestmark = [pytest.mark.component, pytest.mark.extended]
+# In conftest.py, these fixtures would make every test under tests/node import pymongo.
+__all__ = ["shared_cluster", "url"]
+pytestmark = [pytest.mark.component, pytest.mark.extended, pytest.mark.usefixtures("shared_cluster")]
 
 
 def test_commands_work_after_moving_records_to_cluster(url: str, typed: Typed, recorded: str) -> None:

@@ -22,11 +22,9 @@ from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Fragment, Stream
 from pipeline.video import boxes, fmp4
 from pipeline.video.playback import RecordedStream, movie
-from tests.pipeline.recorded_sessions import DATA, VIDEO, disk, plain, valid_manifest
+from tests.pipeline.recorded_sessions import DATA, VIDEO, plain, valid_manifest
 from tests.pipeline.screencast import Screencast, pictures
 from tests.pipeline.sessions import STARTED, keys, recording, script, steady, terms
-
-__all__ = ["disk"]
 
 KEY = bytes(range(32))
 SALT = b"not random at al"

@@ -24,7 +24,7 @@ from pipeline.sealing.writer import _SealJob
 from pipeline.session import RecordingParams, SessionNotClosedError, Source, SourceLostError, record
 from pipeline.stores import NoSpaceError
 from pipeline.stream import Fragment, Piece, Stream
-from tests.pipeline.recorded_sessions import DATA, VIDEO, disk, plain, valid_manifest
+from tests.pipeline.recorded_sessions import DATA, VIDEO, plain, valid_manifest
 from tests.pipeline.sessions import (
     STARTED,
     Disk,
@@ -39,8 +39,6 @@ from tests.pipeline.sessions import (
     terms,
 )
 from tests.vectors import make_session
-
-__all__ = ["disk"]
 
 
 async def recovered(disk: Disk, of: RecordingParams) -> Manifest:

@@ -8,9 +8,8 @@ import pytest
 from netsim.__main__ import main as simulate
 from node.api import ExcerptSelection
 from node.cli import main
-from tests.node.backup.machines import disk, machine, move_away
+from tests.node.backup.machines import move_away
 
-__all__ = ["disk", "machine"]
 pytestmark = pytest.mark.component
 
 

@@ -26,7 +26,7 @@ sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 
 
 @pytest.fixture
-def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
+def autostart_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
     user = tmp_path / "Ann Lee"
     user.mkdir()
     monkeypatch.setenv("XDG_CONFIG_HOME", str(user / ".config"))

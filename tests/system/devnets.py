@@ -14,7 +14,7 @@ from tests.system.waiting import within
 @pytest.fixture
 def folder() -> Iterator[Path]:
     """A directory with a short path, because socket paths are limited to 107 bytes."""
-    with tempfile.TemporaryDirectory(prefix="dn-") as name:
+    with tempfile.TemporaryDirectory(prefix="dn") as name:
         yield Path(name)
 
 

@@ -1,10 +1,7 @@
 """Two new installations that share a desktop by link."""
 
 import json
-import tempfile
-from pathlib import Path
 
-import pytest
 import trio
 
 from node.virtual_desktops.x_server import virtual_display
@@ -12,12 +9,6 @@ from tests.system.homes import typed
 from tests.system.programs import program
 from tests.system.waiting import PATIENCE_S
 from tests.websocket_client import websocket
-
-
-@pytest.fixture
-def folder():
-    with tempfile.TemporaryDirectory(prefix="lk") as name:  # short, because socket paths are limited to 107 bytes
-        yield Path(name)
 
 
 def unused_home(path, private_tor):

@@ -98,7 +98,7 @@ def unlocking(home: Path) -> tuple[str, str]:
 
 
 @pytest.fixture
-def home(folder: Path, no_network: str) -> Path:
+def offline_home(folder: Path, no_network: str) -> Path:
     (home := folder / "home").mkdir(0o700)
     (home / "torrc").write_text(no_network)
     (folder / "passphrase").write_text("correct horse battery\n")

@@ -1,13 +1,11 @@
 """Interactive commands whose output a test follows, and probes of the viewers that they serve."""
 
 import subprocess
-import tempfile
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
 import trio
 
 from node.testbed.cli_runner import command
@@ -22,13 +20,6 @@ AudioBuffer.prototype.copyToChannel = function (samples) {
   if (ups.length > 19) pitch.push(this.sampleRate * (ups.length - 1) / (ups.at(-1) - ups[0]))
 }"""
 """Records the frequency of each piece of sound that the viewer is about to play."""
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    """A directory with a short path, because socket paths are limited to 107 bytes."""
-    with tempfile.TemporaryDirectory(prefix="dk-") as name:
-        yield Path(name)
 
 
 class Program:

@@ -13,7 +13,7 @@ from tests.system.crash import lucid
 
 
 @pytest.fixture
-def home() -> Iterator[Path]:
+def plaintext_home() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="lucid-record-") as folder:
         path = Path(folder) / "home"
         assert lucid(path, "init", "--insecure-plaintext-keys").returncode == 0

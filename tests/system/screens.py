@@ -123,8 +123,8 @@ def decoded(fragments: list[Fragment], form: str = "rgb24") -> tuple[int, int, l
     return width, height, [done.stdout[at : at + size] for at in range(0, len(done.stdout), size)]
 
 
-@pytest.fixture(autouse=True)
-def _ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def screen_tools(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tools = ("ffmpeg", "ffprobe", "Xvfb", "Xvnc", "xrandr", "openbox", "xterm")
     missing = [tool for tool in tools if not shutil.which(tool)]
     assert not missing, f"install {', '.join(missing)} to run the system tests"

@@ -15,7 +15,6 @@ from node.home.data_directory import Home
 from node.jobs.directory import stop_job, stored_jobs
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
-from tests.node.web.clients import csrf_of
 from tests.reservations import free_port
 from tests.system.homes import poll_until, typed_here
 
@@ -24,7 +23,7 @@ EXPORT_PHRASE = "a phrase for the auditor"
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def node_folder() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="jb") as name:  # short, because socket paths are limited to 107 bytes
         homes = Path(name)
         (homes / "phrase").write_text(VAULT_PHRASE)
@@ -50,6 +49,8 @@ def with_web_ui(home: Home) -> Home:
 
 @asynccontextmanager
 async def signed_in(home: Home, role: str) -> AsyncIterator[httpx.AsyncClient]:
+    from tests.node.web.clients import csrf_of  # late: conftest.py imports this module, and the web UI is large
+
     async with httpx.AsyncClient(base_url=f"http://{home.config().web_listen}", timeout=60) as client:
         await client.post(f"/link/{Accounts(home.web).create_link(role)}")
         client.headers["x-csrf"] = csrf_of(await client.get("/updates"))
@@ -65,3 +66,6 @@ async def daemon(home: Home, display: str) -> AsyncIterator[Child]:
         async with child(command, stderr=log.fileno(), ending=signal.SIGTERM) as running:
             await poll_until(home.path, lambda status: status["web"] is not None)
             yield running
+
+
+folder = node_folder  # the name by which test_owner_steps.py imports it

@@ -22,17 +22,14 @@ from node.wallet.sign_in_factors import code_at
 from pipeline.child import child
 from pipeline.clock import wall_ms
 from tests.node.access.machine import add, alerts, new_home, running
-from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed
 from tests.system.link_guest import ASKING, LIVE, TorWindow
-from tests.system.links import folder, unused_home, watch
+from tests.system.links import unused_home, watch
 from tests.system.programs import Program, program
 from tests.system.publication import published
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
 from tests.windowed import windowed
-
-__all__ = ["folder", "walls"]
 
 pytestmark = pytest.mark.system
 

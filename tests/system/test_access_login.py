@@ -18,11 +18,8 @@ from tests.desktops.real.gnome import real_gnome
 from tests.node.access.machine import add, new_home, running
 from tests.system.homes import typed
 from tests.system.indicator import indicator
-from tests.system.programs import folder
 from tests.system.sway import session as sway_session
 from tests.system.waiting import awaited
-
-__all__ = ["folder"]
 
 LOGIN = DeviceDesktop(DesktopChoice.LOGIN)
 

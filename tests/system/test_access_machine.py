@@ -7,10 +7,8 @@ import sys
 import pytest
 
 from tests.system.booted import USER
-from tests.system.servers import HOME, OWN_MACHINE, PHRASE, offline_server
+from tests.system.servers import HOME, OWN_MACHINE, PHRASE
 from tests.system.waiting import awaited
-
-__all__ = ["offline_server"]
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -7,12 +7,11 @@ import trio
 
 from node.virtual_desktops.x_server import virtual_display
 from tests.system.homes import typed
-from tests.system.links import folder, unused_home, watch
+from tests.system.links import unused_home, watch
 from tests.system.programs import program
 from tests.system.terminals import started
 from tests.websocket_client import websocket
 
-__all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 

@@ -17,12 +17,11 @@ from node.tor.reachability import Reachability
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.proofs.rights import CONTROL, Right
 from tests.node.sharing.desktop_harness import KEYS, Owner, desktop_harness
-from tests.node.sharing.owner_prompts import arrive, asked, no_session_bus, viewed
+from tests.node.sharing.owner_prompts import arrive, asked, viewed
 from tests.system.indicator import click_button, indicator, until_marked
 from tests.system.waiting import awaited
 
-__all__ = ["no_session_bus"]
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("no_session_bus")]
 
 ANN, BOB, EVE = (keys.public for keys in KEYS[:3])
 

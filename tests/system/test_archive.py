@@ -11,10 +11,9 @@ from node.web.accounts import Accounts
 from pipeline.child import child
 from tests.browser import browser, downloaded
 from tests.system.homes import Homes, poll_until, typed, typed_here, verified_as_final
-from tests.system.standalone_node import VAULT_PHRASE, daemon, folder, signed_in, standalone, with_web_ui
+from tests.system.standalone_node import VAULT_PHRASE, daemon, signed_in, standalone, with_web_ui
 from tests.system.waiting import awaited
 
-__all__ = ["folder"]
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 PHRASE = "a passphrase for the lawyer"
 
@@ -37,11 +36,11 @@ async def record_word(home, word):
             return (await typed(home.path, "record", "--display", display, "--duration", "4s"))["session"]
 
 
-async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit(folder, tmp_path):
-    office, drop = standalone(folder, "office"), folder / "drop"
+async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit(node_folder, tmp_path):
+    office, drop = standalone(node_folder, "office"), node_folder / "drop"
     office.write_settings({"search_index": True})
     drop.mkdir()
-    ann, bob, eve = (plain(folder, name) for name in ("ann", "bob", "eve"))
+    ann, bob, eve = (plain(node_folder, name) for name in ("ann", "bob", "eve"))
     for home in (ann, bob, eve):
         typed_here(home.path, "archive", "add", key_of(office), "--to", str(drop), "--name", "Office")
     async with daemon(with_web_ui(ann), ""):
@@ -102,13 +101,13 @@ async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit
     assert (result.ok, bool(result.exhibit.video_sha256)) == (True, True)
 
 
-async def test_anchors_follow_a_recording_and_are_in_the_exports_of_an_archive_without_a_network(folder):
-    homes, office = Homes(folder), plain(folder, "office")
+async def test_anchors_follow_a_recording_and_are_in_the_exports_of_an_archive_without_a_network(node_folder):
+    homes, office = Homes(node_folder), plain(node_folder, "office")
     homes.make(range(1), "slot_s=1", "hour_slots=3", "era_hours=3", "rank_ms=100", "vote_ms=650")
     ann = api.Home(homes.path(0))
-    (folder / "drop").mkdir()
-    typed_here(ann.path, "archive", "add", key_of(office), "--to", str(folder / "drop"))
-    typed_here(office.path, "archive", "accept", "ann", key_of(ann), "--from", str(folder / "drop"))
+    (node_folder / "drop").mkdir()
+    typed_here(ann.path, "archive", "add", key_of(office), "--to", str(node_folder / "drop"))
+    typed_here(office.path, "archive", "accept", "ann", key_of(ann), "--from", str(node_folder / "drop"))
 
     def exchange():
         for home, command in ((ann, "send"), (office, "collect"), (ann, "send")):
@@ -121,14 +120,20 @@ async def test_anchors_follow_a_recording_and_are_in_the_exports_of_an_archive_w
         final = await verified_as_final(ann.path, session)
     await trio.to_thread.run_sync(exchange)
     assert (await typed(office.path, "verify", session, "--require", "final"))["closed"] == final["closed"]
-    await typed(office.path, "export", session, "--anchored", "--out", str(folder / "proof.tar"))
+    await typed(office.path, "export", session, "--anchored", "--out", str(node_folder / "proof.tar"))
     await typed(
-        folder / "auditor", "verify", str(folder / "proof.tar"), "--network", str(ann.network), "--require", "final"
+        node_folder / "auditor",
+        "verify",
+        str(node_folder / "proof.tar"),
+        "--network",
+        str(ann.network),
+        "--require",
+        "final",
     )
     assert not any(ann.archive.glob("changed/*/*"))
 
-    other = plain(folder, "other")
-    await typed(ann.path, "export", session, "--to", key_of(other), "--out", str(folder / "bundle.tar"))
-    assert (await typed(other.path, "import", str(folder / "bundle.tar")))["anchored"] == "unchecked"
-    await typed(other.path, "import", str(folder / "bundle.tar"), "--network", str(ann.network))
+    other = plain(node_folder, "other")
+    await typed(ann.path, "export", session, "--to", key_of(other), "--out", str(node_folder / "bundle.tar"))
+    assert (await typed(other.path, "import", str(node_folder / "bundle.tar")))["anchored"] == "unchecked"
+    await typed(other.path, "import", str(node_folder / "bundle.tar"), "--network", str(ann.network))
     await typed(other.path, "verify", session, "--require", "final")

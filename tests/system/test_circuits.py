@@ -17,15 +17,13 @@ from tests.bench.browser_guest import tor_browser
 from tests.bench.distant_guests import THIS, make_home, running, sharing
 from tests.system.homes import typed
 from tests.system.link_guest import BLUE, RED, STANDARD, visiting
-from tests.system.links import folder, unused_home, watch
+from tests.system.links import unused_home, watch
 from tests.system.programs import program
 from tests.system.publication import published
 from tests.system.slow_link import slow_link
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
 from tests.windowed import Window
-
-__all__ = ["folder"]
 
 pytestmark = pytest.mark.system
 

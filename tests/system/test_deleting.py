@@ -1,8 +1,6 @@
 """With real daemons, a deleted session is removed from the storage nodes and stays provable."""
 
 import os
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,13 +11,6 @@ from tests.system.homes import connected, poll_until, typed
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    """A directory with a short path, because socket paths are limited to 107 bytes."""
-    with tempfile.TemporaryDirectory(prefix="de-") as name:
-        yield Path(name)
 
 
 def replica_files(folder: Path) -> set[Path]:

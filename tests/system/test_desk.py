@@ -14,12 +14,9 @@ from pipeline.child import child
 from tests.browser import CONTROL, INSERT, SHIFT, Browser, browser
 from tests.pipeline.speaker import beep, sound_server
 from tests.system.homes import connected, typed
-from tests.system.programs import MEASURE_PITCH, Program, folder, program, wait_for_script
+from tests.system.programs import MEASURE_PITCH, Program, program, wait_for_script
 from tests.system.waiting import PATIENCE_S, awaited
 from tests.system.windows import window_manager
-
-__all__ = ["folder"]
-
 
 pytestmark = pytest.mark.system
 

@@ -23,10 +23,8 @@ from node.updates import build, debian
 from tests.node.access.machine import Machine
 from tests.system.booted import ROOT, USER
 from tests.system.link_guest import LIVE
-from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, offline_server, server, tor_browser
+from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, tor_browser
 from tests.system.waiting import awaited
-
-__all__ = ["offline_server", "server"]
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1200)]
 

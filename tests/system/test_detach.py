@@ -13,11 +13,10 @@ from node.home.data_directory import Home
 from node.virtual_desktops.x_server import virtual_display
 from tests.fork_server import real_starts
 from tests.system.homes import command, typed
-from tests.system.links import folder, unused_home
+from tests.system.links import unused_home
 from tests.system.terminals import Terminal
 from tests.system.waiting import within
 
-__all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 

@@ -12,12 +12,8 @@ import trio
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from pipeline.child import child
-from tests.system.devnets import folder
 from tests.system.homes import connected, poll_until, typed
 from tests.system.waiting import PATIENCE_S
-
-__all__ = ["folder"]
-
 
 pytestmark = pytest.mark.system
 

@@ -16,10 +16,7 @@ from node.libp2p.secure import Identity
 from node.overlay.wire import format_peer_id
 from pipeline.child import child
 from pipeline.programs import python_command
-from tests.system.devnets import folder
 from tests.system.waiting import PATIENCE_S, awaited
-
-__all__ = ["folder"]
 
 pytestmark = pytest.mark.system
 

@@ -21,11 +21,9 @@ from node.transport.setup import tor_mode
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.sources import sound
-from tests.node.tor.conftest import private_tor
 from tests.released.archives import check_out_program, unpack_program
 from tests.system.waiting import PATIENCE_S, awaited
 
-__all__ = ["private_tor"]
 pytestmark = pytest.mark.system
 
 ODD = "a-long-directory-name-on-the-file-server/department of remote support, #2/Zoë O'Neill"

@@ -12,20 +12,19 @@ from tests.node.proofs import long_recordings
 from tests.node.web.clients import PHRASE, csrf_of
 from tests.pipeline.sessions import terms
 from tests.system.homes import typed_here
-from tests.system.standalone_node import daemon, folder, signed_in, with_web_ui
+from tests.system.standalone_node import daemon, signed_in, with_web_ui
 
-__all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 
-async def test_a_session_and_an_excerpt_download_as_exhibits(folder, tmp_path, monkeypatch):
+async def test_a_session_and_an_excerpt_download_as_exhibits(node_folder, tmp_path, monkeypatch):
     def terms_of_a_screen(*args, **options):  # the page offers no playable file of other data
         params = terms(*args, **options)
         return replace(params, opening=replace(params.opening, codec="H.264 in fragmented MP4"))
 
     monkeypatch.setattr(long_recordings, "terms", terms_of_a_screen)
-    typed_here(folder / "owner", "init", "--insecure-plaintext-keys")
-    home = with_web_ui(api.Home(folder / "owner"))
+    typed_here(node_folder / "owner", "init", "--insecure-plaintext-keys")
+    home = with_web_ui(api.Home(node_folder / "owner"))
     record = partial(long_recordings.record_desktop, seconds=30, home=home, key_s=10, pause_s=(3, 5))
     session = f"/sessions/{(await trio.to_thread.run_sync(record)).opening.session.hex()}"
     sent = {"passphrase": PHRASE, "again": PHRASE, "exhibit": "1"}

@@ -10,12 +10,10 @@ import httpx
 import pytest
 
 from tests.system.homes import typed
-from tests.system.links import folder, unused_home, watch
+from tests.system.links import unused_home, watch
 from tests.system.programs import program
 from tests.system.waiting import PATIENCE_S
 from tests.websocket_client import websocket
-
-__all__ = ["folder"]
 
 pytestmark = pytest.mark.system
 

@@ -1,7 +1,5 @@
 """Untrusted peers send garbage to a running daemon on every protocol that it advertises."""
 
-import tempfile
-from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 from random import Random
@@ -52,13 +50,6 @@ GARBAGE: Final = {
     "messages in messages": b"".join(prefix_length(nested(bytes([head]), 90)) for head in range(0x0A, 0x7B, 8)),
     "another protocol": b"GET / HTTP/1.1\r\nHost: example.org\r\n\r\n",
 }
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    """A directory with a short path, because socket paths are limited to 107 bytes."""
-    with tempfile.TemporaryDirectory(prefix="dg-") as name:
-        yield Path(name)
 
 
 class UntrustedPeers:

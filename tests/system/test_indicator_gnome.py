@@ -13,14 +13,11 @@ from node.sharing.host.owner_view import NO_INDICATOR
 from node.sharing.indicator.view import ARMING_S
 from node.sharing.protocol import SharingMessageKind as Kind
 from tests.desktops.real.gnome import GnomeOwner, real_gnome
-from tests.node.tor.road import no_network
 from tests.system.homes import typed
 from tests.system.indicator import enabled_button, indicator
-from tests.system.portal_guest import home, unlocking, visiting
-from tests.system.programs import Program, folder, program
+from tests.system.portal_guest import unlocking, visiting
+from tests.system.programs import Program, program
 from tests.system.waiting import awaited
-
-__all__ = ["folder", "home", "no_network"]
 
 pytestmark = pytest.mark.long
 
@@ -50,10 +47,12 @@ async def click(owner: GnomeOwner, display: str, button: str, screenshots: Path)
     await owner.click(*await enabled_button(display, button))
 
 
-async def test_indicator_is_drawn_and_takes_clicks(home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with sharing(home, monkeypatch, xwayland=True) as (desktop, share):
+async def test_indicator_is_drawn_and_takes_clicks(
+    offline_home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with sharing(offline_home, monkeypatch, xwayland=True) as (desktop, share):
         owner, display = desktop.owner, desktop.env["DISPLAY"]
-        async with visiting(home, await share.until("http://")) as guest:
+        async with visiting(offline_home, await share.until("http://")) as guest:
             await awaited("notification", owner.notifications)
             await click(owner, display, "move", tmp_path)
             await indicator(display, lambda panel: panel.box.y > 0)
@@ -74,21 +73,21 @@ async def test_indicator_is_drawn_and_takes_clicks(home: Path, tmp_path: Path, m
 
 
 async def test_owner_without_xwayland_admits_and_stops_in_other_ways(
-    home: Path, monkeypatch: pytest.MonkeyPatch
+    offline_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with sharing(home, monkeypatch, xwayland=False) as (desktop, share):
+    async with sharing(offline_home, monkeypatch, xwayland=False) as (desktop, share):
         await share.until(NO_INDICATOR)
-        async with visiting(home, await share.until("http://")) as first:
+        async with visiting(offline_home, await share.until("http://")) as first:
             await desktop.owner.find_button("Admit to watch")
             await trio.sleep(2 * ARMING_S)
             assert Kind.FRAME not in first.newest
             await desktop.owner.press_button("Admit to watch")
             await awaited("frame", lambda: Kind.FRAME in first.newest)
             await share.type("invite")
-            async with visiting(home, await share.until("http://"), 2) as second:
+            async with visiting(offline_home, await share.until("http://"), 2) as second:
                 await desktop.owner.find_button("Refuse")
-                await typed(home, "shares", "admit")
+                await typed(offline_home, "shares", "admit")
                 await awaited("frame", lambda: Kind.FRAME in second.newest)
-                await typed(home, "shares", "stop")
+                await typed(offline_home, "shares", "stop")
                 await second.expect(Kind.NO)
                 assert await share.wait() == 0

@@ -13,16 +13,14 @@ from node.sharing.input.input_stream import RESUME_S
 from node.testbed.cli_runner import command
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, enabled_button, find_indicator
-from tests.system.programs import folder, program
+from tests.system.programs import program
 from tests.system.rdp_guest import GuestScreen
 from tests.system.waiting import awaited, within
 from tests.system.windows import FREERDP, window_manager
 from tests.windowed import windowed, xdotool
 
-__all__ = ["folder", "walls"]
 pytestmark = pytest.mark.system
 GUEST, OWNER = 0, 1
 LIVE = "document.body.dataset.stale === 'false' && lucid.newest > 0"

@@ -17,17 +17,15 @@ from node.sharing.links.link import read_link
 from node.virtual_desktops.x_server import virtual_display
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser, downloaded
-from tests.node.tor.road import no_network
 from tests.node.web.clients import csrf_of
 from tests.system.accessibility import check_page
 from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, indicator
 from tests.system.links import watch
-from tests.system.standalone_node import EXPORT_PHRASE, VAULT_PHRASE, daemon, folder, standalone, with_web_ui
+from tests.system.standalone_node import EXPORT_PHRASE, VAULT_PHRASE, daemon, standalone, with_web_ui
 from tests.system.waiting import awaited, within
 from tests.websocket_client import websocket
 
-__all__ = ["folder", "no_network"]
 pytestmark = pytest.mark.system
 
 TAB, ENTER = "\ue004", "\ue007"
@@ -86,10 +84,10 @@ async def share_and_stop(tab: Browser, home: Home, display: str) -> None:
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
 async def test_record_across_a_restart_then_play_export_delete_and_share(
-    kind: str, folder: Path, no_network: str
+    kind: str, node_folder: Path, no_network: str
 ) -> None:
-    home = standalone(folder, "owner", no_network)
-    async with virtual_display(640, 360) as display, browser(kind, folder) as tab:
+    home = standalone(node_folder, "owner", no_network)
+    async with virtual_display(640, 360) as display, browser(kind, node_folder) as tab:
         async with daemon(home, display) as first:
             await tab.show(sign_in_link(home))
             await tab.press(label="Sign in")
@@ -117,7 +115,7 @@ async def test_record_across_a_restart_then_play_export_delete_and_share(
             verdict = await typed(home.path, "verify", "last")
             assert (verdict["valid"], verdict["complete"], verdict["session"]) == (True, True, page[-64:])
             await awaited("video", lambda: tab.run("return document.querySelector('video')?.videoWidth === 640"))
-            await export_and_delete(tab, folder, page)
+            await export_and_delete(tab, node_folder, page)
             await share_and_stop(tab, home, display)
 
 
@@ -175,8 +173,8 @@ async def visit_and_stop(owner: Visitor, guest: Visitor, invitation: str) -> Non
     await guest.sees("The visit has ended")
 
 
-async def test_share_and_connect_by_link(folder: Path, private_tor) -> None:
-    homes = [standalone(folder, name, private_tor.torrc) for name in ("owner", "guest")]
+async def test_share_and_connect_by_link(node_folder: Path, private_tor) -> None:
+    homes = [standalone(node_folder, name, private_tor.torrc) for name in ("owner", "guest")]
     async with (
         virtual_display(320, 240) as display,
         visitor(homes[0], display) as owner,
@@ -191,8 +189,8 @@ async def test_share_and_connect_by_link(folder: Path, private_tor) -> None:
 
 
 @pytest.mark.long
-async def test_share_a_fresh_desktop_and_connect_by_invitation(folder: Path) -> None:
-    network = Homes(folder)
+async def test_share_a_fresh_desktop_and_connect_by_invitation(node_folder: Path) -> None:
+    network = Homes(node_folder)
     network.make([0, 1])
     homes = [with_web_ui(Home(network.path(number))) for number in (0, 1)]
     async with visitor(homes[0], "") as owner, visitor(homes[1], "") as guest:

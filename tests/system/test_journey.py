@@ -13,14 +13,12 @@ from node.home.data_directory import Home
 from node.virtual_desktops.x_server import virtual_display
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser, downloaded
-from tests.node.tor.road import no_network
 from tests.node.web.clients import new_code
 from tests.showcase import VISITS
-from tests.system.first_run import ENTER, PHRASE, TAB, TECHNICAL, launched, new_computer, other_disk, sees, set_up
-from tests.system.standalone_node import EXPORT_PHRASE, folder
+from tests.system.first_run import ENTER, PHRASE, TAB, TECHNICAL, launched, new_computer, sees, set_up
+from tests.system.standalone_node import EXPORT_PHRASE
 from tests.system.waiting import PATIENCE_S, awaited
 
-__all__ = ["folder", "no_network", "other_disk"]
 pytestmark = pytest.mark.system
 
 DESKTOP_COLOURS = """const pictures = [...document.querySelectorAll(".session img")]
@@ -140,26 +138,26 @@ async def restore(tab: Browser, backup: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
-async def test_share_find_send_and_restore(kind: str, folder: Path, other_disk: Path, no_network: str) -> None:
-    old, new = (new_computer(folder, name, no_network) for name in ("old", "new"))
+async def test_share_find_send_and_restore(kind: str, node_folder: Path, other_disk: Path, no_network: str) -> None:
+    old, new = (new_computer(node_folder, name, no_network) for name in ("old", "new"))
     try:
-        async with virtual_display(640, 360) as display, browser(kind, folder / "saved") as tab:
-            async with launched(old, tab, folder, display):
+        async with virtual_display(640, 360) as display, browser(kind, node_folder / "saved") as tab:
+            async with launched(old, tab, node_folder, display):
                 await set_up(tab, old, with_account=False)
             await share(tab)
             await open_by_picture(tab)
-            await send_to_lawyer(tab, folder / "saved")
+            await send_to_lawyer(tab, node_folder / "saved")
             await hold_two(tab)
             await back_up(tab, old, other_disk)
-            async with launched(new, tab, folder, display):
+            async with launched(new, tab, node_folder, display):
                 await restore(tab, other_disk / "My Passport")
-            assert len([*folder.glob("config/autostart/*")]) == 2, "each computer starts Lucid at login"
+            assert len([*node_folder.glob("config/autostart/*")]) == 2, "each computer starts Lucid at login"
             await open_by_picture(tab)
             await sees(tab, "call at 2:36 PM")
 
             link = await tab.run("return `${location.href}?t=20`")
-            await trio.Path(folder / "mail.html").write_text(f'<main><a href="{link}">Look</a></main>')
-            await tab.show(folder / "mail.html")
+            await trio.Path(node_folder / "mail.html").write_text(f'<main><a href="{link}">Look</a></main>')
+            await tab.show(node_folder / "mail.html")
             await tab.press(label="Look")
             if kind == "firefox":  # it withholds the cookie without saying that the link is from elsewhere
                 secret = Accounts(new.web).add("ann", "operator", PHRASE.encode())

@@ -14,16 +14,13 @@ from node.virtual_desktops.x_server import virtual_display
 from node.wallet.sign_in_factors import STEP_S, code_at
 from pipeline.child import child
 from tests.browser import Browser, browser, downloaded
-from tests.node.tor.road import no_network
 from tests.reservations import free_port
 from tests.system.accessibility import check_page
 from tests.system.first_run import ENTER, PHRASE, TAB, launched
 from tests.system.homes import typed
 from tests.system.indicator import click_button
-from tests.system.standalone_node import folder
 from tests.system.waiting import PATIENCE_S, awaited
 
-__all__ = ["folder", "no_network"]
 pytestmark = pytest.mark.system
 
 
@@ -61,13 +58,19 @@ async def test_launcher_sets_up_signs_in_quits_and_unlocks(kind: str, tmp_path: 
         stop_daemon(home.path, PATIENCE_S)
 
 
-async def test_share_entry_copies_a_link_on_first_use_without_any_question(folder: Path, no_network: str) -> None:
-    home = Home(folder / "home")
+async def test_share_entry_copies_a_link_on_first_use_without_any_question(node_folder: Path, no_network: str) -> None:
+    home = Home(node_folder / "home")
     home.path.mkdir(mode=0o700)
     home.settings.write_text(f'[web]\nlisten = "127.0.0.1:{free_port()}"\n')
     home.torrc.write_text(no_network)
     async with virtual_display(800, 600) as display:
-        desktop = ["-u", "LUCID_PASSPHRASE_FILE", "BROWSER=false", f"DISPLAY={display}", f"XDG_RUNTIME_DIR={folder}"]
+        desktop = [
+            "-u",
+            "LUCID_PASSPHRASE_FILE",
+            "BROWSER=false",
+            f"DISPLAY={display}",
+            f"XDG_RUNTIME_DIR={node_folder}",
+        ]
         command = ["env", *desktop, sys.executable, "-m", "node", "--home", str(home.path), "open", "--share"]
 
         async def pasted() -> str:

@@ -18,11 +18,9 @@ from pipeline.video.track_boxes import EMPTY_FRAME
 from tests.pipeline.screencast import pictures
 from tests.pipeline.textcard import HEIGHT, LEGIBLE_DB, WIDTH, as_bgra, psnr, text_card
 from tests.system.crash import answer, lucid
-from tests.system.screens import SCREEN, _ready, capture_during, decoded
+from tests.system.screens import SCREEN, capture_during, decoded
 
-__all__ = ["_ready"]  # this module needs the same tools
-
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
 
 CARD = as_bgra(text_card())
 SECRET = CARD[..., [1, 2, 1, 3]] * np.uint8([0, 1, 0, 1])

@@ -19,9 +19,8 @@ from pipeline.proofs.fingerprint import fingerprint
 from tests.node.web.feeds import logged
 from tests.showcase import VISITS, guest_keys, label_visits, recent_starts, store_visits
 from tests.system.homes import typed
-from tests.system.standalone_node import EXPORT_PHRASE, daemon, folder, signed_in, standalone
+from tests.system.standalone_node import EXPORT_PHRASE, daemon, signed_in, standalone
 
-__all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 PERSIAN = "می\u200cخواهم 12"
@@ -73,10 +72,10 @@ async def check_exports(home: Home, owner: httpx.AsyncClient, both: str, folder:
         assert re.search(f"{ending}$", unquote(answer.headers["content-disposition"]))
 
 
-async def test_sessions_are_recognised_and_handled_together(folder: Path) -> None:
-    home = standalone(folder, "owner")
-    sessions = await store_visits(home, unlock(home, str(folder / "phrase")), recent_starts(len(VISITS)))
-    await trio.to_thread.run_sync(label_visits, home, sessions, str(folder / "phrase"))
+async def test_sessions_are_recognised_and_handled_together(node_folder: Path) -> None:
+    home = standalone(node_folder, "owner")
+    sessions = await store_visits(home, unlock(home, str(node_folder / "phrase")), recent_starts(len(VISITS)))
+    await trio.to_thread.run_sync(label_visits, home, sessions, str(node_folder / "phrase"))
     async with daemon(home, ""), signed_in(home, "operator") as owner:
         await check_titles_and_thumbnails(home, owner, sessions)
         selection = {"session": sessions[2:4], "do": "label", "back": "/sessions?held="}
@@ -90,7 +89,7 @@ async def test_sessions_are_recognised_and_handled_together(folder: Path) -> Non
         assert (refused.status_code, "at most 2000 characters" in refused.text) == (400, True)
         assert (await owner.post(both, data=form | {"text": PERSIAN})).headers["location"] == form["back"]
         assert (await titles(owner))[2:4] == [PERSIAN] * 2
-        await check_exports(home, owner, both, folder)
+        await check_exports(home, owner, both, node_folder)
 
         deletion = {"reason": "asked for at 2:36\u202fPM", "confirmed": "1"}
         await owner.post(f"/sessions/{sessions[3]}", data={"do": "hold", "reason": "case 7"})

@@ -9,12 +9,9 @@ from node.sharing.links.link import read_link
 from node.tor.socks import DialFailedError, dial_onion
 from node.virtual_desktops.x_server import virtual_display
 from tests.system.homes import Homes
-from tests.system.links import folder, share_between_new_installations
+from tests.system.links import share_between_new_installations
 from tests.system.programs import program
 from tests.system.waiting import PATIENCE_S, awaited
-
-__all__ = ["folder"]
-
 
 pytestmark = pytest.mark.system
 

@@ -4,8 +4,6 @@ import base64
 import json
 import signal
 import sys
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,23 +11,15 @@ import pytest
 from node.tor.onion import onion_of
 from node.wallet.vault import open_vault
 from pipeline.child import child
-from tests.node.tor.road import no_network
 from tests.system import homes
 from tests.system.homes import Reply
 
-__all__ = ["no_network"]
 pytestmark = pytest.mark.system
 
 PHRASE = "canary-passphrase-5193"
 TITLE = "canary-of-a-session-title-8842"
 BRIDGE = "192.0.2.77:443 4352C5A2D7B1E0F94352C5A2D7B1E0F94352C5A2"
 """An address in the documentation range. tor's proxy setting prevents connections to it."""
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="lg-") as name:
-        yield Path(name)
 
 
 async def typed(folder: Path, *words: str | Path) -> Reply:

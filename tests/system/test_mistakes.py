@@ -13,12 +13,10 @@ import pytest
 from node.control.client import answers
 from node.net.presence import TWIN_MS
 from tests.node.recorders import Recorder
-from tests.node.tor.road import no_network
 from tests.system.crash import answer, lucid
 from tests.system.homes import Homes
 from tests.system.waiting import awaited
 
-__all__ = ["no_network"]
 pytestmark = pytest.mark.system
 
 

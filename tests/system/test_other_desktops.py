@@ -16,17 +16,13 @@ from pipeline.sources.rectangles import Rect
 from tests.desktops.desktop import BACKGROUND, MONITORS, Click, Desktop
 from tests.desktops.real.others import real_kwin, real_kwin_5, real_labwc
 from tests.injecting import ASCII, CLICK, send
-from tests.node.tor.road import no_network
 from tests.system.homes import typed
-from tests.system.portal_guest import home, unlocking
-from tests.system.portal_user import GREEN, RED, SMALL, User, shows, until, user, wait_for_picture
-from tests.system.programs import folder
-from tests.system.screens import CapturedStream, _ready, capture_during, near
+from tests.system.portal_guest import unlocking
+from tests.system.portal_user import GREEN, RED, SMALL, User, shows, until, wait_for_picture
+from tests.system.screens import CapturedStream, capture_during, near
 from tests.system.waiting import awaited
 
-__all__ = ["_ready", "folder", "home", "no_network", "user"]
-
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("screen_tools")]
 
 
 async def check_typing(desktop: Desktop, devices: Devices, text: str) -> None:
@@ -63,7 +59,7 @@ async def check_clipboard(desktop: Desktop, devices: Devices) -> None:
 
 @pytest.mark.parametrize("xwayland", [False, True], ids=["wayland", "xwayland"])
 async def test_labwc_is_recorded_and_takes_input_and_clipboard(
-    xwayland: bool, home: Path, monkeypatch: pytest.MonkeyPatch
+    xwayland: bool, offline_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with real_labwc(xwayland=xwayland) as desktop:
         desktop.enter(monkeypatch)
@@ -73,20 +69,20 @@ async def test_labwc_is_recorded_and_takes_input_and_clipboard(
             await send(devices.injector, ["m", 300, 400])
             await check_click_and_wheel(desktop, devices, 300, 400)
             await check_clipboard(desktop, devices)
-        await typed(home, "init", *unlocking(home))
-        await typed(home, "record", "--duration", "2s", *unlocking(home))
-    video, picture = home.parent / "video.mp4", home.parent / "last.png"
-    await typed(home, "play", "last", "--out", str(video), *unlocking(home))
+        await typed(offline_home, "init", *unlocking(offline_home))
+        await typed(offline_home, "record", "--duration", "2s", *unlocking(offline_home))
+    video, picture = offline_home.parent / "video.mp4", offline_home.parent / "last.png"
+    await typed(offline_home, "play", "last", "--out", str(video), *unlocking(offline_home))
     await trio.run_process(["ffmpeg", "-v", "error", "-i", video, "-update", "1", picture])
     with Image.open(picture) as last:
         assert last.size == MONITORS[0]
         assert near(last.getpixel((900, 200)), RED)
 
 
-async def test_kwin_without_pictures_is_a_clear_error(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_kwin_without_pictures_is_a_clear_error(offline_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with real_kwin("org.lucid.Node") as desktop:
         desktop.enter(monkeypatch)
-        answer = await typed(home, "share", *unlocking(home), expected=3)
+        answer = await typed(offline_home, "share", *unlocking(offline_home), expected=3)
     assert "KDE Plasma needs OpenGL" in str(answer)
 
 

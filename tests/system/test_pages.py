@@ -1,9 +1,7 @@
 """The web UI of a real daemon: view every page, annotate a session and download its proof, all without JavaScript."""
 
 import re
-import tempfile
 import time
-from collections.abc import Iterator
 from html import unescape
 from pathlib import Path
 
@@ -69,12 +67,6 @@ PAGES = (
     "/settings/account",
     "/log",
 )
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="lp-") as name:
-        yield Path(name)
 
 
 async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -> None:

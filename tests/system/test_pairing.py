@@ -9,10 +9,8 @@ import pytest
 from node.home.data_directory import Home
 from node.testbed.devnet import run_daemon
 from tests.reservations import free_port
-from tests.system.devnets import folder
 from tests.system.homes import Reply, poll_until, typed
 
-__all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 

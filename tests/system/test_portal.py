@@ -27,13 +27,11 @@ from tests.desktops.desktop import WINDOW_COLOUR, WINDOW_SIZE, Colour
 from tests.desktops.fake import fake_gnome
 from tests.desktops.matrix import on_desktops
 from tests.desktops.real.gnome import real_gnome
-from tests.system.portal_user import BLUE, DISPLAY, GREEN, RED, SMALL, Start, User, shows, until, user, wait_for_picture
-from tests.system.screens import CapturedStream, _ready, capture_during, near
+from tests.system.portal_user import BLUE, DISPLAY, GREEN, RED, SMALL, Start, User, shows, until, wait_for_picture
+from tests.system.screens import CapturedStream, capture_during, near
 from tests.system.waiting import awaited
 
-__all__ = ["_ready", "user"]
-
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
 
 
 def is_plain(picture: Image.Image, rect: Rect, colour: Colour) -> bool:

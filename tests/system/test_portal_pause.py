@@ -9,14 +9,11 @@ from PIL import Image
 
 from tests.desktops.contract import becomes
 from tests.desktops.matrix import on_desktops
-from tests.node.tor.road import no_network
 from tests.system.homes import typed
-from tests.system.portal_guest import home, unlocking
-from tests.system.programs import folder, program
+from tests.system.portal_guest import unlocking
+from tests.system.programs import program
 from tests.system.screens import near
 from tests.system.waiting import awaited
-
-__all__ = ["folder", "home", "no_network"]
 
 pytestmark = pytest.mark.system
 
@@ -25,10 +22,10 @@ RED = (200, 30, 30)
 
 @on_desktops(pytest.mark.long)
 async def test_pause_closes_the_session_and_resume_restores_it(
-    start: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+    start: Any, offline_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def journals() -> dict[Path, int]:
-        return {file: file.stat().st_size for file in home.rglob("0-*.journal")}
+        return {file: file.stat().st_size for file in offline_home.rglob("0-*.journal")}
 
     async def wait_for_frames() -> None:
         await awaited("session", desktop.owner.open_sessions)
@@ -36,21 +33,21 @@ async def test_pause_closes_the_session_and_resume_restores_it(
             before = journals()
             await awaited("frame", lambda before=before: journals() != before)
 
-    await typed(home, "init", *unlocking(home))
+    await typed(offline_home, "init", *unlocking(offline_home))
     async with start([(800, 600)]) as desktop, desktop.agreeing() as dialogs:
         desktop.enter(monkeypatch)
-        async with program(home, "record", *unlocking(home)) as record:
+        async with program(offline_home, "record", *unlocking(offline_home)) as record:
             await wait_for_frames()
-            await typed(home, "pause")
+            await typed(offline_home, "pause")
             await becomes(desktop.owner.open_sessions, 0)
             await desktop.owner.rotate()
             await desktop.owner.show(RED)
-            await typed(home, "resume")
+            await typed(offline_home, "resume")
             await wait_for_frames()
             assert await record.interrupt() == 0
         assert len(dialogs) == 1
-    video, picture = home.parent / "video.mp4", home.parent / "last.png"
-    await typed(home, "play", "last", "--out", str(video), *unlocking(home))
+    video, picture = offline_home.parent / "video.mp4", offline_home.parent / "last.png"
+    await typed(offline_home, "play", "last", "--out", str(video), *unlocking(offline_home))
     await trio.run_process(["ffmpeg", "-v", "error", "-i", video, "-update", "1", picture])
     with Image.open(picture) as last:
         assert near(last.getpixel((100, 300)), RED)

@@ -14,10 +14,8 @@ from pipeline.sources.portal.session import LOCKED
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from tests.desktops.desktop import Desktop
 from tests.desktops.matrix import on_desktops
-from tests.system.portal_user import DISPLAY, SMALL, Start, User, user
+from tests.system.portal_user import DISPLAY, SMALL, Start, User
 from tests.system.waiting import awaited
-
-__all__ = ["user"]
 
 pytestmark = pytest.mark.system
 

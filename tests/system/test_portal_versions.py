@@ -18,12 +18,10 @@ from pipeline.sources.x11.redaction import RedactionRules
 from tests.desktops.fake import fake_gnome
 from tests.desktops.real.gnome import real_gnome
 from tests.desktops.versions import VERSIONS
-from tests.system.portal_user import DISPLAY, GREEN, SMALL, Start, User, shows, until, user, wait_for_picture
-from tests.system.screens import CapturedStream, _ready, capture_during
+from tests.system.portal_user import DISPLAY, GREEN, SMALL, Start, User, shows, until, wait_for_picture
+from tests.system.screens import CapturedStream, capture_during
 
-__all__ = ["_ready", "user"]
-
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
 
 PLASMAS = [name for name, version in VERSIONS.items() if version.is_plasma]
 

@@ -15,11 +15,10 @@ from pipeline.sealing.restore import stream_bytes
 from pipeline.sources.x11.display import open_display
 from pipeline.stream import Stream
 from tests.pipeline.sessions import Disk, terms
-from tests.system.screens import OPEN, SCREEN, _ready, create_window
+from tests.system.screens import OPEN, SCREEN, create_window
 from tests.system.waiting import awaited
 
-__all__ = ["_ready"]
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
 
 SECRET = "Salaries"
 

@@ -27,12 +27,10 @@ from tests.node.tor.distant_network import distant_network
 from tests.node.tor.echo import echo_at, echoed
 from tests.system.homes import Homes, typed
 from tests.system.link_guest import LIVE
-from tests.system.links import folder, share_between_new_installations, unused_home
+from tests.system.links import share_between_new_installations, unused_home
 from tests.system.programs import program
 from tests.system.waiting import awaited, within
 from tests.windowed import Window
-
-__all__ = ["folder"]
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 SEED = 1

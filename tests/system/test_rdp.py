@@ -13,14 +13,11 @@ from node.network_spec.network_file import Carrier
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.testbed.devnet import devnet
 from node.virtual_desktops.x_server import virtual_display
-from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import connected, typed
 from tests.system.programs import Program, program
 from tests.system.rdp_guest import GuestScreen
 from tests.system.waiting import awaited
 from tests.system.windows import FREERDP, window_manager
-
-__all__ = ["walls"]  # a fixture
 
 pytestmark = pytest.mark.system
 

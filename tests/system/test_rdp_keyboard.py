@@ -19,12 +19,9 @@ from pipeline.sources.activity.audit import audit
 from pipeline.sources.activity.input_origins import GuestSources
 from tests.injecting import play
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
-from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited, within
 from tests.system.windows import FREERDP, window_manager
 from tests.windowed import xdotool
-
-__all__ = ["walls"]  # a fixture
 
 pytestmark = pytest.mark.system
 

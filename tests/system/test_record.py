@@ -21,11 +21,7 @@ from tests.fork_server import real_starts
 from tests.system.cards import card
 from tests.system.crash import HEIGHT, WIDTH, answer, last_clock, lucid
 from tests.system.gaps import BUSY_REASON
-from tests.system.recording_home import home
 from tests.system.waiting import PATIENCE_S, awaited
-
-__all__ = ["home"]
-
 
 pytestmark = pytest.mark.system
 
@@ -64,22 +60,22 @@ async def _wait_for_exit(recorder: "subprocess.Popen[str]") -> tuple[int, dict[s
     return recorder.returncode, json.loads(out.splitlines()[-1]), err
 
 
-async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, display: str) -> None:
+async def test_desktop_is_recorded_until_sigterm_and_plays_back(plaintext_home: Path, display: str) -> None:
     began = time.time_ns() // 1_000_000
-    with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
-        await awaited("chunk", lambda: _chunks(home) >= 1)
+    with _record(plaintext_home, display, "--chunk-bytes", "65536:131072") as recorder:
+        await awaited("chunk", lambda: _chunks(plaintext_home) >= 1)
         seen = time.time_ns() // 1_000_000
-        await awaited("four chunks", lambda: _chunks(home) >= 4)
+        await awaited("four chunks", lambda: _chunks(plaintext_home) >= 4)
         asked = time.time_ns() // 1_000_000
         recorder.send_signal(signal.SIGTERM)
         code, result, _ = await _wait_for_exit(recorder)
     ended = time.time_ns() // 1_000_000
     assert (code, result["complete"], _real_gaps(result["gap_notes"])) == (0, True, [])
     session = str(result["session"])
-    assert answer(lucid(home, "verify", session))["valid"]
-    video, trail = home / "video.mp4", home / "audit.jsonl"
-    assert lucid(home, "play", session, "--out", str(video)).returncode == 0
-    assert lucid(home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
+    assert answer(lucid(plaintext_home, "verify", session))["valid"]
+    video, trail = plaintext_home / "video.mp4", plaintext_home / "audit.jsonl"
+    assert lucid(plaintext_home, "play", session, "--out", str(video)).returncode == 0
+    assert lucid(plaintext_home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
     probed = json.loads(
         subprocess.run(
             ["ffprobe", "-v", "error", "-show_format", "-show_streams", "-of", "json", str(video)],
@@ -88,7 +84,7 @@ async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, disp
         ).stdout
     )
     assert [(s["codec_name"], s["width"], s["height"]) for s in probed["streams"]] == [("h264", WIDTH, HEIGHT)]
-    opening = next(row for row in answer(lucid(home, "sessions"))["sessions"] if row["session"] == session)  # type: ignore[attr-defined]
+    opening = next(row for row in answer(lucid(plaintext_home, "sessions"))["sessions"] if row["session"] == session)  # type: ignore[attr-defined]
     assert asked - seen <= 1000 * float(probed["format"]["duration"]) <= opening["ended"] - opening["started"]
     shown = last_clock(video)
     assert shown is not None
@@ -97,24 +93,24 @@ async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, disp
     assert (kinds[0], kinds[-1]) == ("start", "end")
 
 
-async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, display: str) -> None:
-    with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
-        await awaited("chunk", lambda: _chunks(home) >= 1)
+async def test_killed_encoder_leaves_gap_and_recording_continues(plaintext_home: Path, display: str) -> None:
+    with _record(plaintext_home, display, "--chunk-bytes", "65536:131072") as recorder:
+        await awaited("chunk", lambda: _chunks(plaintext_home) >= 1)
         killed = _screen(recorder)
         assert killed is not None
         os.kill(killed, signal.SIGKILL)
         await awaited("new process that sees the screen", lambda: _screen(recorder) not in {None, killed})
-        before = _chunks(home)
-        await awaited("two more chunks", lambda: _chunks(home) >= before + 2)
+        before = _chunks(plaintext_home)
+        await awaited("two more chunks", lambda: _chunks(plaintext_home) >= before + 2)
         recorder.send_signal(signal.SIGTERM)
         code, result, _ = await _wait_for_exit(recorder)
     assert (code, result["complete"], len(_real_gaps(result["gap_notes"]))) == (0, True, 1)
     session = str(result["session"])
-    verdict = answer(lucid(home, "verify", session))
+    verdict = answer(lucid(plaintext_home, "verify", session))
     assert (verdict["valid"], verdict["gaps"]) == (True, result["gaps"])
-    video, trail = home / "video.mp4", home / "audit.jsonl"
-    assert lucid(home, "play", session, "--out", str(video)).returncode == 0
-    assert lucid(home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
+    video, trail = plaintext_home / "video.mp4", plaintext_home / "audit.jsonl"
+    assert lucid(plaintext_home, "play", session, "--out", str(video)).returncode == 0
+    assert lucid(plaintext_home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
     gaps = [json.loads(line) for line in trail.read_text().splitlines() if json.loads(line)["k"] == "gap"]
     assert [gap["stream"] for gap in _real_gaps(gaps)] == ["video"]
     times = subprocess.run(
@@ -128,8 +124,8 @@ async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, dis
     assert last_clock(video) is not None
 
 
-def test_missing_program_error_names_package_to_install(home: Path, tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "node", "--home", str(home), "record", "--display", ":0"]
+def test_missing_program_error_names_package_to_install(plaintext_home: Path, tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "node", "--home", str(plaintext_home), "record", "--display", ":0"]
     with subprocess.Popen(
         ["Xvfb", "-displayfd", "1", "-nolisten", "tcp"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     ) as server:
@@ -197,18 +193,18 @@ def _is_stopped(recorder: "subprocess.Popen[str]") -> bool:
     return Path(f"/proc/{recorder.pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
 
 
-async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, display: str) -> None:
-    assert "nothing is being recorded" in lucid(home, "pause").stderr
-    with _record(home, display) as recorder:
-        await awaited("picture", lambda: _children(recorder) and list(home.rglob("0-*.journal")))
-        paused = answer(lucid(home, "pause"))
+async def test_pause_stops_capture_and_marks_gap_in_each_stream(plaintext_home: Path, display: str) -> None:
+    assert "nothing is being recorded" in lucid(plaintext_home, "pause").stderr
+    with _record(plaintext_home, display) as recorder:
+        await awaited("picture", lambda: _children(recorder) and list(plaintext_home.rglob("0-*.journal")))
+        paused = answer(lucid(plaintext_home, "pause"))
         session = str(paused["session"])
         assert (paused["state"], paused["changed"], _children(recorder)) == ("paused", True, "")
-        assert answer(lucid(home, "pause", session[:8]))["changed"] is False
+        assert answer(lucid(plaintext_home, "pause", session[:8]))["changed"] is False
         left = time.time_ns() // 1_000_000
-        assert lucid(home, "resume", "ffffffff").returncode == 3
+        assert lucid(plaintext_home, "resume", "ffffffff").returncode == 3
         back = time.time_ns() // 1_000_000
-        resumed = answer(lucid(home, "resume"))
+        resumed = answer(lucid(plaintext_home, "resume"))
         assert (resumed["session"], resumed["state"], resumed["changed"]) == (session, "recording", True)
         await awaited("picture after the pause", lambda: _children(recorder))
         # Ctrl-Z in a terminal also pauses, and `fg` resumes.
@@ -218,7 +214,7 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
         stopped = time.time_ns() // 1_000_000
         recorder.send_signal(signal.SIGCONT)
         await awaited("picture after the pause", lambda: _children(recorder))
-        assert lucid(home, "pause").returncode == 0
+        assert lucid(plaintext_home, "pause").returncode == 0
         last = time.time_ns() // 1_000_000
         recorder.send_signal(signal.SIGTERM)
         code, result, _ = await _wait_for_exit(recorder)
@@ -228,10 +224,10 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
     for stream, at in itertools.product(("video", "audit"), (left, stopped, last)):
         notes = [note for note in result["gap_notes"] if note["stream"] == stream and "paused" in note["reason"]]
         assert any(note["first"] <= at <= note["last"] for note in notes), (stream, at, result["gap_notes"])
-    assert not (home / "journals" / session).exists()
-    assert answer(lucid(home, "verify", session))["valid"]
-    trail = home / "audit.jsonl"
-    assert lucid(home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
+    assert not (plaintext_home / "journals" / session).exists()
+    assert answer(lucid(plaintext_home, "verify", session))["valid"]
+    trail = plaintext_home / "audit.jsonl"
+    assert lucid(plaintext_home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
     lines = [json.loads(line) for line in trail.read_text().splitlines()]
     assert [line["k"] for line in lines if line["k"] in {"pause", "resume"}] == [
         "pause",
@@ -246,16 +242,16 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
         assert gap["t"] <= left <= back <= gap["until"]
 
 
-async def test_recorder_killed_while_paused_keeps_recorded_data(home: Path, display: str) -> None:
-    with _record(home, display) as recorder:
-        await awaited("picture", lambda: list(home.rglob("0-*.journal")))
-        assert lucid(home, "pause").returncode == 0
+async def test_recorder_killed_while_paused_keeps_recorded_data(plaintext_home: Path, display: str) -> None:
+    with _record(plaintext_home, display) as recorder:
+        await awaited("picture", lambda: list(plaintext_home.rglob("0-*.journal")))
+        assert lucid(plaintext_home, "pause").returncode == 0
         recorder.kill()
-    closed = answer(lucid(home, "recover"))["closed"]
+    closed = answer(lucid(plaintext_home, "recover"))["closed"]
     assert isinstance(closed, list)
     (session,) = closed
-    verdict = answer(lucid(home, "verify", session))
+    verdict = answer(lucid(plaintext_home, "verify", session))
     assert (verdict["valid"], verdict["complete"]) == (True, False)
-    video = home / "video.mp4"
-    assert lucid(home, "play", session, "--out", str(video)).returncode == 0
+    video = plaintext_home / "video.mp4"
+    assert lucid(plaintext_home, "play", session, "--out", str(video)).returncode == 0
     assert last_clock(video) is not None

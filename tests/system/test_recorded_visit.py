@@ -17,12 +17,11 @@ from tests.system.homes import typed
 from tests.system.indicator import click_button, indicator
 from tests.system.links import unused_home, watch
 from tests.system.programs import program
-from tests.system.standalone_node import daemon, folder, standalone
+from tests.system.standalone_node import daemon, standalone
 from tests.system.waiting import within
 from tests.websocket_client import websocket
 from tests.windowed import xdotool
 
-__all__ = ["folder"]
 pytestmark = pytest.mark.system
 
 ENTER = "\ue007"
@@ -46,9 +45,9 @@ async def evidence(home: Home, folder):
         return verdict, trail, {"#" + "".join("ff" if part > 127 else "00" for part in corner) for corner in corners}
 
 
-async def test_only_the_visit_is_recorded_and_the_chat_is_answered(folder, private_tor):
-    home, guest = standalone(folder, "owner", private_tor.torrc), unused_home(folder / "guest", private_tor)
-    phrase = "--passphrase-file", str(folder / "phrase")
+async def test_only_the_visit_is_recorded_and_the_chat_is_answered(node_folder, private_tor):
+    home, guest = standalone(node_folder, "owner", private_tor.torrc), unused_home(node_folder / "guest", private_tor)
+    phrase = "--passphrase-file", str(node_folder / "phrase")
     async with virtual_display(640, 480) as display, daemon(home, display), browser("chromium") as tab:
         await paint(display, MAILBOX)
         address = f"http://{home.config().web_listen}"
@@ -93,7 +92,7 @@ async def test_only_the_visit_is_recorded_and_the_chat_is_answered(folder, priva
                     nursery.start_soon(watch, page, b"N")
                     await tab.press(label="Stop sharing")
         await tab.says("Sharing has ended")
-    verdict, trail, colours = await evidence(home, folder)
+    verdict, trail, colours = await evidence(home, node_folder)
     assert (verdict["valid"], verdict["complete"], colours) == (True, True, {DESKTOP})
     kinds = [event["k"] for event in trail]
     assert (trail[1]["k"], trail[1]["reason"]) == ("pause", AWAITING_GUEST)
@@ -104,10 +103,10 @@ async def test_only_the_visit_is_recorded_and_the_chat_is_answered(folder, priva
     assert "key" not in kinds
 
 
-async def test_waiting_share_records_on_request_or_ends_without_a_frame(folder, private_tor):
-    home = standalone(folder, "owner", private_tor.torrc)
+async def test_waiting_share_records_on_request_or_ends_without_a_frame(node_folder, private_tor):
+    home = standalone(node_folder, "owner", private_tor.torrc)
     async with virtual_display(640, 480) as display:
-        options = "--display", display, "--record-from", "admission", "--passphrase-file", str(folder / "phrase")
+        options = "--display", display, "--record-from", "admission", "--passphrase-file", str(node_folder / "phrase")
         await paint(display, MAILBOX)
         result = await typed(home.path, "share", *options, "--duration", "2s")
         assert (result["complete"], result["pictures"]) == (True, 0)
@@ -122,4 +121,4 @@ async def test_waiting_share_records_on_request_or_ends_without_a_frame(folder, 
                 while (await typed(home.path, "shares"))["shares"][0]["missing"]:
                     await trio.sleep(0.2)
             assert await share.interrupt() == 0
-    assert (await evidence(home, folder))[2] == {DESKTOP}
+    assert (await evidence(home, node_folder))[2] == {DESKTOP}

@@ -1,7 +1,5 @@
 """The owner manages a shared desktop from the web UI: admits a guest, grants requested rights and revokes them."""
 
-import tempfile
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,12 +22,6 @@ from tests.websocket_client import websocket
 pytestmark = pytest.mark.system
 
 GUEST, OWNER = 0, 1
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="rm-") as name:
-        yield Path(name)
 
 
 MAIN_TEXT = "return document.querySelector('main').innerText"

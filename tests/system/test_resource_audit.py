@@ -7,13 +7,10 @@ import pytest
 import trio
 
 from node.testbed.cli_runner import command
-from tests.node.virtual_desktops.walls import walls
-from tests.system.links import folder, unused_home
+from tests.system.links import unused_home
 from tests.system.programs import program
 from tests.system.recording_home import trail
 from tests.system.waiting import awaited
-
-__all__ = ["folder", "walls"]
 
 pytestmark = pytest.mark.system
 

@@ -26,7 +26,6 @@ from tests.system.screens import (
     MODE,
     SCREEN,
     CapturedStream,
-    _ready,
     capture_during,
     decoded,
     near,
@@ -38,10 +37,7 @@ from tests.system.screens import (
 from tests.system.waiting import within
 from tests.system.windows import window_manager
 
-__all__ = ["_ready"]
-
-
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
 
 
 def times(fragments: list[Fragment], film: CapturedStream) -> list[Millis]:

@@ -23,7 +23,6 @@ from tests.system.screens import (
     SCREEN,
     SECRET,
     CapturedStream,
-    _ready,
     capture_during,
     count_secret_pixels,
     create_window,
@@ -38,9 +37,7 @@ from tests.system.waiting import within
 from tests.system.windows import window_manager
 from tests.windowed import xdotool
 
-__all__ = ["_ready"]
-
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
 
 BOX = (20, 20, 200, 160)
 CLOSED = "the window “report” was closed"

@@ -6,12 +6,10 @@ import pytest
 import trio
 
 from tests.system.homes import typed
-from tests.system.links import folder, unused_home, watch
+from tests.system.links import unused_home, watch
 from tests.system.programs import program
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
-
-__all__ = ["folder"]
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 

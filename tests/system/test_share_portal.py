@@ -24,13 +24,10 @@ from tests.desktops.desktop import WINDOW_SIZE, Desktop
 from tests.desktops.fake import fake_gnome
 from tests.desktops.matrix import on_desktops
 from tests.injecting import CLICK
-from tests.node.tor.road import no_network
 from tests.system.homes import typed
-from tests.system.portal_guest import SocketGuest, home, unlocking, visiting
-from tests.system.programs import Program, folder, program
+from tests.system.portal_guest import SocketGuest, unlocking, visiting
+from tests.system.programs import Program, program
 from tests.system.waiting import awaited, within
-
-__all__ = ["folder", "home", "no_network"]
 
 SMALL = ((800, 600),)
 
@@ -71,16 +68,16 @@ async def check_prompt(desktop: Desktop, guest: SocketGuest) -> None:
 
 @on_desktops(pytest.mark.long, lambda version: "Clipboard" not in version.lacking and not version.is_plasma)
 async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live(
-    start: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+    start: Any, offline_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with start(SMALL) as desktop, AsyncExitStack() as stack:
         desktop.enter(monkeypatch)
         owner = desktop.owner
-        words = "share", "--allow", "keyboard", "--allow", "mouse", *unlocking(home)
-        share = await stack.enter_async_context(program(home, *words))
+        words = "share", "--allow", "keyboard", "--allow", "mouse", *unlocking(offline_home)
+        share = await stack.enter_async_context(program(offline_home, *words))
         await owner.agree(interaction=False)
-        guest = await stack.enter_async_context(visiting(home, await share.until("http://")))
-        await check_consent_without_input(desktop, share, guest, home)
+        guest = await stack.enter_async_context(visiting(offline_home, await share.until("http://")))
+        await check_consent_without_input(desktop, share, guest, offline_home)
 
         await guest.play(["m", 300, 400], *CLICK, ["t", "Helloä"])
         await guest.expect(Kind.RIGHTS, lambda fields: fields["lost_keys"]["reason"].startswith(NOT_IN_LAYOUT))
@@ -106,8 +103,8 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
         await owner.press_stop()
         assert await guest.expect(Kind.NO) == f"the session is over: {STOPPED}"
         assert await share.wait() == 0
-    trail = home.parent / "trail"
-    await typed(home, "extract", "last", "--stream", "audit", "--out", str(trail), *unlocking(home))
+    trail = offline_home.parent / "trail"
+    await typed(offline_home, "extract", "last", "--stream", "audit", "--out", str(trail), *unlocking(offline_home))
     events = [json.loads(line) for line in trail.read_text().splitlines()]
     counts = sum((Counter(event["n"]) for event in events if event["k"] in {"key", "button"}), Counter[str]())
     assert counts == {"char": len("Hello" + "v" + "seen" * 2), "1": 4}
@@ -118,7 +115,7 @@ async def test_guest_works_only_while_the_owner_consents_and_the_picture_is_live
 @pytest.mark.long
 @on_desktops(pytest.mark.long, real=False)
 async def test_guest_works_on_the_chosen_monitor_before_and_after_a_lock(
-    start: Any, home: Path, monkeypatch: pytest.MonkeyPatch
+    start: Any, offline_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def check_input() -> None:
         await guest.may_use("keyboard", "mouse")
@@ -132,8 +129,10 @@ async def test_guest_works_on_the_chosen_monitor_before_and_after_a_lock(
         desktop.enter(monkeypatch)
         await desktop.owner.keep_private(0)
         async with (
-            program(home, "share", "--allow", "keyboard", "--allow", "mouse", *unlocking(home)) as share,
-            visiting(home, await share.until("http://")) as guest,
+            program(
+                offline_home, "share", "--allow", "keyboard", "--allow", "mouse", *unlocking(offline_home)
+            ) as share,
+            visiting(offline_home, await share.until("http://")) as guest,
         ):
             await awaited("frame", lambda: Kind.FRAME in guest.newest)
             await check_input()
@@ -191,13 +190,13 @@ async def check_empty_clipboard(desktop: Desktop, share: Program, guest: SocketG
 
 
 @pytest.mark.component
-async def test_owner_and_guest_are_told_the_true_state(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_owner_and_guest_are_told_the_true_state(offline_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with fake_gnome(SMALL) as desktop:
         desktop.enter(monkeypatch)
-        async with program(home, "share", *unlocking(home)) as share:
+        async with program(offline_home, "share", *unlocking(offline_home)) as share:
             await desktop.owner.agree(interaction=False)
             await share.until(NO_INDICATOR)
-            async with visiting(home, await share.until("http://")) as guest:
+            async with visiting(offline_home, await share.until("http://")) as guest:
                 await notified(desktop, "has connected.")
                 for text in (b"first", b"<b>second</b>\nline"):
                     await guest.send(Kind.CHAT, text)
@@ -224,46 +223,55 @@ async def check_view_only(home: Path, share: Program, size: tuple[int, int]) -> 
 
 
 @on_desktops(pytest.mark.long)
-async def test_picked_window_is_view_only(start: Any, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_picked_window_is_view_only(start: Any, offline_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with start() as desktop:
         desktop.enter(monkeypatch)
         await desktop.owner.open_window()
-        async with program(home, "share", "--window", *unlocking(home)) as share:
+        async with program(offline_home, "share", "--window", *unlocking(offline_home)) as share:
             await desktop.owner.agree(window=True)
-            await check_view_only(home, share, WINDOW_SIZE)
+            await check_view_only(offline_home, share, WINDOW_SIZE)
 
 
 @pytest.mark.system
-async def test_x11_window_is_view_only(home: Path) -> None:
+async def test_x11_window_is_view_only(offline_home: Path) -> None:
     async with virtual_display(320, 240) as display:
         with closing(open_display(display)) as connection:
             window = connection.screen().root.create_window(10, 10, 200, 100, 0, 0, background_pixel=0x20A040)
             window.set_wm_name("Report")
             window.map()
             connection.sync()
-            words = "share", "--display", display, "--window", "Report", *unlocking(home)
-            assert WINDOW_ONLY in str(await typed(home, *words, "--allow", "mouse", expected=2))
-            async with program(home, *words) as share:
-                await check_view_only(home, share, (200, 100))
+            words = "share", "--display", display, "--window", "Report", *unlocking(offline_home)
+            assert WINDOW_ONLY in str(await typed(offline_home, *words, "--allow", "mouse", expected=2))
+            async with program(offline_home, *words) as share:
+                await check_view_only(offline_home, share, (200, 100))
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("remember", [True, False])
 async def test_recording_starts_with_the_first_guest(
-    remember: bool, home: Path, monkeypatch: pytest.MonkeyPatch
+    remember: bool, offline_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with fake_gnome(SMALL) as desktop:
         desktop.enter(monkeypatch)
-        words = "share", "--record-from", "admission", "--allow", "keyboard", "--allow", "mouse", *unlocking(home)
-        async with program(home, *words) as share:
+        words = (
+            "share",
+            "--record-from",
+            "admission",
+            "--allow",
+            "keyboard",
+            "--allow",
+            "mouse",
+            *unlocking(offline_home),
+        )
+        async with program(offline_home, *words) as share:
             await desktop.owner.agree(remember=remember)
             link = await share.until("http://")
             await share.type("who")
             await share.until("NOT RECORDING YET")
-            async with visiting(home, link) as guest:
+            async with visiting(offline_home, link) as guest:
                 await guest.may_use("keyboard", "mouse")
                 await guest.play(["m", 300, 400], *CLICK, ["t", "Hello"])
                 await awaited("text", lambda: desktop.typed() == "Hello")
                 assert await share.interrupt() == 0
-    verdict = await typed(home, "verify", "last")
+    verdict = await typed(offline_home, "verify", "last")
     assert (verdict["valid"], verdict["complete"]) == (True, True)

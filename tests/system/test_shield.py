@@ -18,7 +18,6 @@ from tests.system.screens import (
     SCREEN,
     SECRET,
     CapturedStream,
-    _ready,
     capture_during,
     count_secret_pixels,
     create_window,
@@ -28,9 +27,7 @@ from tests.system.screens import (
 )
 from tests.system.windows import window_manager
 
-__all__ = ["_ready"]  # this module needs the same tools
-
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
 
 COMPOSITORS = (128, 128, 128)
 """The compositor's default background, used when there is no wallpaper."""

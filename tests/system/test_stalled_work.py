@@ -2,10 +2,7 @@
 
 import pytest
 
-from tests.node.virtual_desktops.walls import walls
 from tests.system.stalled_work import check
-
-__all__ = ["walls"]
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 

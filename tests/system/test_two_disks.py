@@ -11,14 +11,11 @@ from node.home.data_directory import Home
 from node.sessions.deletions.queries import read_deleted
 from tests.browser import Browser, browser
 from tests.node.backup.machines import flip_a_bit
-from tests.node.tor.road import no_network
 from tests.node.web.clients import new_code
-from tests.system.first_run import ENTER, PHRASE, launched, new_computer, other_disk, sees, set_up
+from tests.system.first_run import ENTER, PHRASE, launched, new_computer, sees, set_up
 from tests.system.homes import typed
-from tests.system.standalone_node import folder
 from tests.system.waiting import PATIENCE_S, awaited
 
-__all__ = ["folder", "no_network", "other_disk"]
 pytestmark = [pytest.mark.system, pytest.mark.long]
 NEW_PHRASE = "another long phrase"
 
@@ -49,13 +46,13 @@ async def add_disk(tab: Browser, mount: Path, name: str, code: str) -> None:
     await awaited("daily check", is_checked)
 
 
-async def test_two_disks_at_one_mount_point(folder: Path, other_disk: Path, no_network: str) -> None:
-    home, mount = new_computer(folder, "home", no_network), other_disk / "My Passport"
-    (folder / "phrase").write_text(NEW_PHRASE)
-    unlocked = ("--passphrase-file", str(folder / "phrase"))
+async def test_two_disks_at_one_mount_point(node_folder: Path, other_disk: Path, no_network: str) -> None:
+    home, mount = new_computer(node_folder, "home", no_network), other_disk / "My Passport"
+    (node_folder / "phrase").write_text(NEW_PHRASE)
+    unlocked = ("--passphrase-file", str(node_folder / "phrase"))
     try:
-        async with browser("chromium", folder / "saved") as tab:
-            async with launched(home, tab, folder):
+        async with browser("chromium", node_folder / "saved") as tab:
+            async with launched(home, tab, node_folder):
                 secret = await set_up(tab, home)
             origin = await tab.run("return location.origin")
             await tab.press(label="Set up backups")
@@ -101,15 +98,15 @@ async def test_two_disks_at_one_mount_point(folder: Path, other_disk: Path, no_n
             await tab.show(f"{origin}/backups")
             await tab.press(".destination summary", label="Details")
             await sees(tab, "It may still hold 1 deleted session")
-            await typed(home.path, *unlocked, "keys", "export", "--out", str(folder / "FILE"))
+            await typed(home.path, *unlocked, "keys", "export", "--out", str(node_folder / "FILE"))
             stop_daemon(home.path, PATIENCE_S)
             await awaited("stop", lambda: not answers(home.path))
 
-            async with launched(home, tab, folder):
+            async with launched(home, tab, node_folder):
                 await tab.press("#forgotten summary")
                 await tab.says("Nobody can reset it")
                 await trio.run_process(["sh", "-c", await tab.run("return forgotten.querySelector('code').innerText")])
-                await typed(home.path, *unlocked, "keys", "import", str(folder / "FILE"))
+                await typed(home.path, *unlocked, "keys", "import", str(node_folder / "FILE"))
                 await tab.send("/setup/unlock", passphrase=NEW_PHRASE)
                 await sees(tab, "safe on two disks")
 
@@ -118,9 +115,9 @@ async def test_two_disks_at_one_mount_point(folder: Path, other_disk: Path, no_n
         await holds(home, Blue=(4, 0), Red=(4, 0))
         await typed(home.path, *unlocked, "record", "--input", __file__)
         await holds(home, Blue=(5, 0), Red=(4, 0))
-        restore = ("backup", "restore", str(folder / "new"), "--from", str(mount / "Lucid backup"))
-        await typed(folder / "new", *unlocked, *restore)
-        await typed(folder / "new", *unlocked, "play", "last", "--out", str(folder / "played"))
-        assert await trio.Path(folder / "played").read_bytes() == await trio.Path(__file__).read_bytes()
+        restore = ("backup", "restore", str(node_folder / "new"), "--from", str(mount / "Lucid backup"))
+        await typed(node_folder / "new", *unlocked, *restore)
+        await typed(node_folder / "new", *unlocked, "play", "last", "--out", str(node_folder / "played"))
+        assert await trio.Path(node_folder / "played").read_bytes() == await trio.Path(__file__).read_bytes()
     finally:
         stop_daemon(home.path, PATIENCE_S)

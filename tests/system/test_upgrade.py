@@ -2,9 +2,7 @@
 
 import signal
 import sys
-import tempfile
 import time
-from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -27,12 +25,6 @@ pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 QUICK = ("slot_s=1", "hour_slots=3", "era_hours=3", "rank_ms=100", "vote_ms=650")
 """Eras of 9 s."""
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="up") as name:  # short enough for the control sockets
-        yield Path(name)
 
 
 def finality(status: Reply) -> Reply:

@@ -13,15 +13,15 @@ from tests.node.access.machine import new_home
 
 
 @pytest.fixture
-def home(tmp_path):
+def owner_home(tmp_path):
     return new_home(tmp_path / "home")
 
 
 @pytest.fixture
-def run(home, capsys):
+def run(owner_home, capsys):
     def command(*words, code=0):
         capsys.readouterr()
-        assert main(["--home", str(home.path), "--json", *map(str, words)]) == code
+        assert main(["--home", str(owner_home.path), "--json", *map(str, words)]) == code
         return json.loads(capsys.readouterr().out.splitlines()[-1])
 
     return command

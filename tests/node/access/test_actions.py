@@ -22,17 +22,15 @@ from node.control.client import short_socket_path
 from node.sharing.guest.machines import MachinesFile, find_machine
 from node.sharing.links.link import DeviceLink, read_link
 from tests.node.access.machine import add
-from tests.node.access.owner_commands import home, run
-
-__all__ = ["home", "run"]
-
 
 pytestmark = pytest.mark.component
 
 
-def test_devices_are_added_listed_renamed_and_revoked(home, run):
+def test_devices_are_added_listed_renamed_and_revoked(owner_home, run):
     added = run("access", "add", "Büro PC", "--totp", "--level", "full", "--lasts", "2 days")
-    assert read_link(f"<{added['link'].replace('#', '%23')}>.") == load_record(home).link(load_record(home).devices[0])
+    assert read_link(f"<{added['link'].replace('#', '%23')}>.") == load_record(owner_home).link(
+        load_record(owner_home).devices[0]
+    )
     assert added["otpauth"].startswith("otpauth://totp/Lucid:B%C3%BCro%20PC@")
     assert f"?secret={added['totp_secret']}&" in added["otpauth"]
     run("access", "rename", "bu\u0308ro pc", "office")
@@ -48,7 +46,7 @@ def test_devices_are_added_listed_renamed_and_revoked(home, run):
     (new,) = revoked["links"]
     assert revoked["address"] != listing["address"]
     assert new["link"] == other["link"].replace(listing["address"], revoked["address"])
-    log = "".join(file.read_text() for file in LogFiles(home.admin_log).segments())
+    log = "".join(file.read_text() for file in LogFiles(owner_home.admin_log).segments())
     assert "access revoke" in log
     assert not [secret for secret in (added["totp_secret"], other["password"], other["link"][-52:]) if secret in log]
 
@@ -69,20 +67,20 @@ def test_devices_are_added_listed_renamed_and_revoked(home, run):
         (["x", "--policy", "policy", "--allow", "paste"], 2, "never allows paste"),
     ],
 )
-def test_device_that_could_not_work_is_refused(home, run, tmp_path, monkeypatch, words, code, message):
+def test_device_that_could_not_work_is_refused(owner_home, run, tmp_path, monkeypatch, words, code, message):
     monkeypatch.chdir(tmp_path)
     Path("short").write_text("abc\n")
     Path("long").write_text("a" * (actions.PASSWORD_CHARACTERS_MAX + 1))
     Path("policy").write_text('[rights]\nmay = "mouse"\n')
-    add(home)
-    before = home.access.read_bytes()
+    add(owner_home)
+    before = owner_home.access.read_bytes()
     assert message in run("access", "add", *words, code=code)["error"]
-    assert home.access.read_bytes() == before
+    assert owner_home.access.read_bytes() == before
 
 
-def test_number_of_devices_is_limited(home, run):
+def test_number_of_devices_is_limited(owner_home, run):
     for number in range(actions.DEVICES_MAX):
-        add(home, f"device {number}", totp=True)
+        add(owner_home, f"device {number}", totp=True)
     assert "revoke one first" in run("access", "add", "more", code=1)["error"]
     assert len(run("access")["devices"]) == actions.DEVICES_MAX
 
@@ -118,10 +116,10 @@ def test_service_installed_with_sudo_gets_the_users_data_directory(command, tmp_
     assert chosen(command) == of_root
 
 
-def test_restore_keeps_the_address_and_suspends_every_device(home, run, tmp_path, capsys):
-    kept, revoked = add(home, "kept"), add(home, "revoked later")
-    (home.access_desktops / "files").mkdir(parents=True)
-    (home.access_desktops / "files" / "own").write_text("a guest's file")
+def test_restore_keeps_the_address_and_suspends_every_device(owner_home, run, tmp_path, capsys):
+    kept, revoked = add(owner_home, "kept"), add(owner_home, "revoked later")
+    (owner_home.access_desktops / "files").mkdir(parents=True)
+    (owner_home.access_desktops / "files" / "own").write_text("a guest's file")
     (tmp_path / "backup").mkdir()
     run("backup", "--to", tmp_path / "backup", "--init")
     run("access", "revoke", "revoked later")
@@ -130,7 +128,7 @@ def test_restore_keeps_the_address_and_suspends_every_device(home, run, tmp_path
     secret = "--passphrase-file", tmp_path / "phrase"
     run("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", secret[1])
     restore = "backup", "restore", restored, "--from", tmp_path / "backup", "--keys", tmp_path / "keys", *secret
-    for words in (("--home", home.path, *restore), ("--home", restored, "access")):
+    for words in (("--home", owner_home.path, *restore), ("--home", restored, "access")):
         assert main([*map(str, words)]) == 0
         assert "Unattended access is off" in capsys.readouterr().out
 
@@ -157,20 +155,20 @@ def test_restore_keeps_the_address_and_suspends_every_device(home, run, tmp_path
     assert {"access.suspended", "access.stopped", "access.not_at_boot", "access.unreported"} <= codes
 
 
-def test_damaged_record_is_reported_and_access_can_still_be_turned_off(home, run):
-    home.access.write_bytes(home.access.read_bytes()[:-3])
+def test_damaged_record_is_reported_and_access_can_still_be_turned_off(owner_home, run):
+    owner_home.access.write_bytes(owner_home.access.read_bytes()[:-3])
     assert "is damaged" in run("access", "add", "laptop", code=3)["error"]
     run("access", "off")
-    assert not home.access_on.exists()
+    assert not owner_home.access_on.exists()
 
 
-def test_machines_are_saved_with_their_client_key(home, run):
-    add(home)
+def test_machines_are_saved_with_their_client_key(owner_home, run):
+    add(owner_home)
     (link,) = run("access", "address", "--client-auth", "on", "--yes")["links"]
     run("machines", "add", "Server", link["link"], "--client-key", link["client_key"].lower())
-    record = load_record(home)
-    assert find_machine(home, "server").link == record.link(record.devices[0])
-    assert isinstance(find_machine(home, "server").link, DeviceLink)
+    record = load_record(owner_home)
+    assert find_machine(owner_home, "server").link == record.link(record.devices[0])
+    assert isinstance(find_machine(owner_home, "server").link, DeviceLink)
     assert "52 letters" in run("machines", "add", "x", link["link"], "--client-key", "1" * 52, code=2)["error"]
     assert "one session" in run("machines", "add", "x", link["link"].replace("/access", "/"), code=2)["error"]
     assert "choose from Server" in run("connect", "sever", code=2)["error"]
@@ -186,25 +184,25 @@ def test_stored_formats_match_their_golden_vector():
     assert record.link(record.devices[0]).text() == vector["link"]
 
 
-def test_unit_quotes_the_data_directory_and_keeps_the_passphrase_off_the_command_line(home):
-    node = service.describe_service(home, None, closed=True)
+def test_unit_quotes_the_data_directory_and_keeps_the_passphrase_off_the_command_line(owner_home):
+    node = service.describe_service(owner_home, None, closed=True)
     text = access_units.listener_unit(node)
-    assert f'"access" "serve" "--home" "{home.path}" --passphrase-file %d/passphrase' in text
+    assert f'"access" "serve" "--home" "{owner_home.path}" --passphrase-file %d/passphrase' in text
     assert f"LoadCredentialEncrypted=passphrase:{access_units.SEALED}" in text
 
 
-def test_listener_of_this_data_directory_follows_the_installed_versions(home, tmp_path, monkeypatch):
+def test_listener_of_this_data_directory_follows_the_installed_versions(owner_home, tmp_path, monkeypatch):
     calls, versions = [], Versions(tmp_path)
     versions.current.symlink_to("versions/1.0")
     monkeypatch.setattr(access_units, "ACCESS_UNIT", unit := tmp_path / access_units.ACCESS)
     monkeypatch.setattr(access_units, "POLKIT_RULE", tmp_path / "polkit.rules")
     monkeypatch.setattr(access_units, "NEEDRESTART", tmp_path / "needrestart.conf")
     monkeypatch.setattr(service, "run", lambda *words: calls.append(words[-2]))
-    access_units.follow_versions(home, versions)
+    access_units.follow_versions(owner_home, versions)
     assert not unit.exists()
-    unit.write_text(access_units.listener_unit(service.describe_service(home, None, closed=False)))
+    unit.write_text(access_units.listener_unit(service.describe_service(owner_home, None, closed=False)))
     for _ in range(2):
-        access_units.follow_versions(home, versions)
+        access_units.follow_versions(owner_home, versions)
     assert f'ExecStart=:"{versions.current}/bin/lucid-node" "access" "serve"' in unit.read_text()
     assert f'"{versions.current}/bin/python" "-P" "-m"' in (tmp_path / "lucid-display@.service").read_text()
     assert "User=" not in (tmp_path / "lucid-awake@.service").read_text()

@@ -24,10 +24,7 @@ from tests.keyboards import names_of, receiver
 from tests.node.access.application_guest import ENTER, RESTART, visiting
 from tests.node.access.machine import add, alerts, new_home
 from tests.node.access.visits import processes_with, verified
-from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited
-
-__all__ = ["walls"]
 
 
 @pytest.mark.parametrize(

@@ -22,11 +22,8 @@ from tests.injecting import CLICK
 from tests.node.access.application_guest import ENTER, entered
 from tests.node.access.machine import add, new_home, running
 from tests.node.access.visits import processes_with, verified
-from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed
 from tests.system.waiting import awaited
-
-__all__ = ["walls"]
 
 EDITOR = DeviceDesktop(application="xterm")
 KEPT_NOTE = "is recorded only during visits"

@@ -12,9 +12,6 @@ from node.access.machine.trial import desktop_problems
 from node.appliance import service
 from node.cli import main
 from tests.node.access.machine import add, new_home
-from tests.node.virtual_desktops.walls import walls
-
-__all__ = ["walls"]
 
 pytestmark = pytest.mark.component
 

@@ -23,9 +23,7 @@ from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Incident
 from pipeline.proofs.rights import Right
 from tests.node.access.machine import add
-from tests.node.access.owner_commands import home, run, save_grant, stored
-
-__all__ = ["home", "run"]
+from tests.node.access.owner_commands import save_grant, stored
 
 pytestmark = pytest.mark.component
 
@@ -43,11 +41,11 @@ FULL = "copy download keyboard mouse paste upload"
         (None, "--owner --desktop login", (True, FULL, True)),
     ],
 )
-def test_person_is_asked_whose_device_it_is_and_a_script_is_not(home, monkeypatch, typed, options, expected):
+def test_person_is_asked_whose_device_it_is_and_a_script_is_not(owner_home, monkeypatch, typed, options, expected):
     monkeypatch.setattr(Console, "is_interactive", typed is not None)
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed or ""))
-    assert main(["--home", str(home.path), "access", "add", "laptop", "--totp", *options.split()]) == 0
-    device = stored(home)
+    assert main(["--home", str(owner_home.path), "access", "add", "laptop", "--totp", *options.split()]) == 0
+    device = stored(owner_home)
     assert (device.is_owner, " ".join(device.rights), device.desktop.is_sandboxed) == expected
 
 
@@ -59,25 +57,27 @@ def test_command_under_sudo_counts_as_typed_only_if_sudo_was(tmp_path, is_typed,
     assert subprocess.check_output(command, start_new_session=is_typed, text=True) == f"{is_typed}\n"
 
 
-def test_released_device_changes_only_as_asked(home, run):
+def test_released_device_changes_only_as_asked(owner_home, run):
     vector = json.loads((Path(__file__).parents[2] / "vectors" / "access_v1.json").read_text())
-    home.access.write_bytes(bytes.fromhex(vector["access"]))
-    before = stored(home)
+    owner_home.access.write_bytes(bytes.fromhex(vector["access"]))
+    before = stored(owner_home)
     assert (before.is_owner, before.needs_admission, before.idle_s) == (False, False, None)
     run("access", "change", "büro", "--owner", "--admit", "ask", "--idle", "15m", "--allow", "copy", "--deny", "mouse")
-    assert stored(home) == replace(before, is_owner=True, needs_admission=True, idle_s=900, rights=("copy", "keyboard"))
+    assert stored(owner_home) == replace(
+        before, is_owner=True, needs_admission=True, idle_s=900, rights=("copy", "keyboard")
+    )
     assert run("access")["devices"][0]["state"] != "active", "a change does not confirm a restored device"
     run("access", "change", "büro", "--guest", "--admit", "auto", "--idle", "never", "--level", "control")
-    assert home.access.read_bytes().hex() == vector["access"]
+    assert owner_home.access.read_bytes().hex() == vector["access"]
 
 
-def test_expired_device_is_renewed_with_its_link_and_home(home, run):
+def test_expired_device_is_renewed_with_its_link_and_home(owner_home, run):
     added = run("access", "add", "laptop", "--totp", "--lasts", "1h")
-    with editing(home) as editor:
-        editor.put(replace(stored(home), has_expired=True))
+    with editing(owner_home) as editor:
+        editor.put(replace(stored(owner_home), has_expired=True))
     (before,) = run("access")["devices"]
     changed = run("access", "change", "laptop", "--lasts", "2d", "--new-password")
-    assert is_passphrase(stored(home).credential, changed["password"].encode())
+    assert is_passphrase(stored(owner_home).credential, changed["password"].encode())
     assert changed["expires"] >= before["added"] + 2 * 86_400_000
     assert run("access")["devices"] == [
         before | {"state": "active", "factor": "password", "expires": changed["expires"]}
@@ -86,20 +86,20 @@ def test_expired_device_is_renewed_with_its_link_and_home(home, run):
     assert run("access", "change", "laptop", "--lasts", "never")["expires"] is None
 
 
-def test_desktop_is_changed_and_the_application_s_arguments_are_not_shown(home, run):
-    before = add(home, totp=True).device
+def test_desktop_is_changed_and_the_application_s_arguments_are_not_shown(owner_home, run):
+    before = add(owner_home, totp=True).device
     run("access", "change", "laptop", "--app", "xterm -T hunter2", "--layout", "de", "--storage", "2GB")
     (row,) = run("access")["devices"]
     assert (row["application"], row["layout"], row["storage_bytes"]) == ("xterm", "de", 2 * 10**9)
     assert Path(row["home"]).is_dir()
-    assert "hunter2" not in "".join(file.read_text() for file in LogFiles(home.admin_log).segments())
+    assert "hunter2" not in "".join(file.read_text() for file in LogFiles(owner_home.admin_log).segments())
     run("access", "change", "laptop", "--app", "none", "--storage", "default")
-    assert stored(home) == before
+    assert stored(owner_home) == before
     assert run("access", "restart", "laptop") == {"name": "laptop", "was_running": False}
 
 
-def test_mistaken_change_changes_nothing(home, run):
-    before = add(home, totp=True).device
+def test_mistaken_change_changes_nothing(owner_home, run):
+    before = add(owner_home, totp=True).device
     for options, message in {
         "": "nothing to change",
         "--allow copy --deny copy": "both allowed and denied",
@@ -112,21 +112,21 @@ def test_mistaken_change_changes_nothing(home, run):
         "--app xterm --start xterm": "to itself",
     }.items():
         assert message in run("access", "change", "laptop", *options.split(), code=2)["error"]
-    assert stored(home) == before
+    assert stored(owner_home) == before
 
 
-def test_new_secret_is_shown_although_the_listener_does_not_respond(home, run, monkeypatch):
+def test_new_secret_is_shown_although_the_listener_does_not_respond(owner_home, run, monkeypatch):
     def hang(_home):
         raise UnavailableError("no response")
 
-    add(home, totp=True)
+    add(owner_home, totp=True)
     for module in ("calls", "managing.changes"):
         monkeypatch.setattr(f"node.access.{module}.apply_changes", hang)
-    assert run("access", "change", "laptop", "--totp", code=3)["totp_secret"] == stored(home).credential
+    assert run("access", "change", "laptop", "--totp", code=3)["totp_secret"] == stored(owner_home).credential
 
 
-def test_only_a_restriction_ends_a_visit(home):
-    add(home, totp=True)
+def test_only_a_restriction_ends_a_visit(owner_home):
+    add(owner_home, totp=True)
     for change, ends in (
         (DeviceChange(allow={Right.COPY}, is_owner=True, lasts=3600), False),
         (DeviceChange(deny={Right.COPY}, allow={Right.PASTE}), True),
@@ -137,12 +137,14 @@ def test_only_a_restriction_ends_a_visit(home):
         (DeviceChange(totp=True), True),
         (DeviceChange(application="xterm"), True),
     ):
-        assert bool(change_refusal(stored(home), change_device(home, "laptop", change).device)) == ends, change
+        assert bool(change_refusal(stored(owner_home), change_device(owner_home, "laptop", change).device)) == ends, (
+            change
+        )
 
 
-def test_list_has_the_grants_that_this_node_gave(home, run):
-    save_grant(home, b"m" * 32, key=b"k" * 32)
-    given = save_grant(home, b"g" * 32)
+def test_list_has_the_grants_that_this_node_gave(owner_home, run):
+    save_grant(owner_home, b"m" * 32, key=b"k" * 32)
+    given = save_grant(owner_home, b"g" * 32)
     (row,) = run("access")["grants"]
     assert (row["guest"], run("grants", "--revoke", row["number"])["ended"]) == ("67" * 32, given)
     assert run("access")["grants"] == []
@@ -155,7 +157,7 @@ def test_device_is_read_only_from_its_own_note(name):
     assert device_in(pack(Incident(wall_ms(), False, f"dwhatxx{note}"))) is None
 
 
-def test_admission_warns_only_if_it_shuts_the_owner_out(home, run, capsys):
+def test_admission_warns_only_if_it_shuts_the_owner_out(owner_home, run, capsys):
     def warns(*words):
         return any("shuts you out" in warning for warning in run("access", *words)["warnings"])
 
@@ -164,32 +166,32 @@ def test_admission_warns_only_if_it_shuts_the_owner_out(home, run, capsys):
     assert not warns("change", "bob", "--admit", "auto")
     assert warns("add", "my laptop", "--totp", "--owner", "--admit", "ask")
     assert [bool(row["admission_warning"]) for row in run("access")["devices"]] == [False, True]
-    main(["--home", str(home.path), "access"])
+    main(["--home", str(owner_home.path), "access"])
     assert "`lucid-node access change 'my laptop' --admit auto`" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("typed", "code"), [("\n", 1), ("y\n", 0)])
-def test_owner_at_a_terminal_is_asked_before_being_shut_out(home, monkeypatch, capsys, typed, code):
-    add(home, totp=True, is_owner=True)
+def test_owner_at_a_terminal_is_asked_before_being_shut_out(owner_home, monkeypatch, capsys, typed, code):
+    add(owner_home, totp=True, is_owner=True)
     monkeypatch.setattr(Console, "is_interactive", True)
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
-    assert main(["--home", str(home.path), "access", "change", "laptop", "--admit", "ask"]) == code
+    assert main(["--home", str(owner_home.path), "access", "change", "laptop", "--admit", "ask"]) == code
     output = capsys.readouterr()
     assert "shuts you out" in output.out
     assert "shuts you out" not in output.err, "it is said once"
-    assert stored(home).needs_admission == (code == 0)
+    assert stored(owner_home).needs_admission == (code == 0)
 
 
-def test_revocation_says_what_the_account_can_still_run(home, run, capsys):
+def test_revocation_says_what_the_account_can_still_run(owner_home, run, capsys):
     for name in ("phone", "laptop"):
-        add(home, name, totp=True, desktop=DeviceDesktop(account="nobody", is_sandboxed=False))
-    add(home, "sandboxed", totp=True)
+        add(owner_home, name, totp=True, desktop=DeviceDesktop(account="nobody", is_sandboxed=False))
+    add(owner_home, "sandboxed", totp=True)
     assert run("access", "revoke", "sandboxed")["account"] is None
     account = run("access", "revoke", "phone")["account"]
     assert (account["name"], account["devices"]) == ("nobody", ["laptop"])
     assert [*account["commands"]] == ["logins", "cron", "at", "services", "processes"]
-    assert main(["--home", str(home.path), "access", "revoke", "laptop"]) == 0
+    assert main(["--home", str(owner_home.path), "access", "revoke", "laptop"]) == 0
     printed = capsys.readouterr().out
     for text in ("SSH keys", "cron jobs", "sudo usermod --lock --expiredate 1 nobody", *account["commands"].values()):
         assert text in printed

@@ -16,11 +16,6 @@ from node.files.failures import load_failures
 from node.store.chunks.files import file_size
 from tests.node.access.machine import add, alerts, new_home, running
 from tests.node.access.visits import verified
-from tests.node.tor.road import no_network
-from tests.node.virtual_desktops.walls import walls
-from tests.system.links import folder
-
-__all__ = ["folder", "no_network", "walls"]
 
 
 @pytest.fixture

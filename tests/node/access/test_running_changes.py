@@ -27,12 +27,9 @@ from node.sharing.host.takeover import takeover_reason
 from node.sharing.protocol import SharingMessageKind as Kind
 from node.tor.reachability import AddressState, Reachability
 from tests.node.access.machine import GUEST, Guest, add, alerts, running
-from tests.node.access.visits import home, logged_in
-from tests.node.virtual_desktops.walls import walls
+from tests.node.access.visits import logged_in
 from tests.system.homes import typed
 from tests.system.waiting import awaited
-
-__all__ = ["home", "walls"]
 
 pytestmark = pytest.mark.component
 
@@ -47,23 +44,23 @@ async def controlled(home):
 
 
 @pytest.fixture
-def access(home, capsys):
+def access(spaced_home, capsys):
     async def command(line="", code=0):
-        assert await trio.to_thread.run_sync(main, ["--home", str(home.path), "access", *line.split()]) == code
+        assert await trio.to_thread.run_sync(main, ["--home", str(spaced_home.path), "access", *line.split()]) == code
         return "".join(capsys.readouterr())
 
     return command
 
 
-async def test_new_secret_ends_a_visit_only_by_choice(home, access, monkeypatch):
+async def test_new_secret_ends_a_visit_only_by_choice(spaced_home, access, monkeypatch):
     monkeypatch.setattr(visits.Visits, "_choose_desktop", lambda _self, visit: visit.has_ended.wait())
-    added = add(home)
-    async with controlled(home) as machine:
+    added = add(spaced_home)
+    async with controlled(spaced_home) as machine:
         await machine.sign_in(added)
-        before = home.access.read_bytes()
+        before = spaced_home.access.read_bytes()
         for option in ("--new-password", "--totp"):
             assert "--visit keep" in await access(f"change laptop {option}", code=2)
-        assert home.access.read_bytes() == before
+        assert spaced_home.access.read_bytes() == before
         assert "visit continues" in await access("change laptop --totp --visit keep")
         assert "Idle limit: 8 hours.\nIts running visit continues" in await access("change laptop --idle 8h")
         assert "has ended its running visit" in await access("change laptop --totp --visit end")
@@ -72,9 +69,9 @@ async def test_new_secret_ends_a_visit_only_by_choice(home, access, monkeypatch)
     assert "access change" in await access("add laptop --totp", code=2)
 
 
-async def test_printed_transfers_are_the_listeners_whatever_the_shells_home(home, access, tmp_path, monkeypatch):
+async def test_printed_transfers_are_the_listeners_whatever_the_shells_home(spaced_home, access, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path / "service"))
-    async with controlled(home):
+    async with controlled(spaced_home):
         monkeypatch.setenv("HOME", str(tmp_path / "shell"))
         transfers = re.search("downloads are in (.+)", await access("add laptop --totp --owner"))[1]
         assert transfers.startswith(str(tmp_path / "service" / "Transfers"))
@@ -84,8 +81,8 @@ async def test_printed_transfers_are_the_listeners_whatever_the_shells_home(home
         assert "unsaved work is lost" in await access("off")
 
 
-async def test_visit_is_sent_only_what_has_changed(home):
-    device = add(home, totp=True, needs_admission=True).device
+async def test_visit_is_sent_only_what_has_changed(spaced_home):
+    device = add(spaced_home, totp=True, needs_admission=True).device
     visit, channel = visits.DeviceSession(device, "", Mock()), Mock(send=AsyncMock())
     for change in ({"idle_s": 60}, {}, {"expires": 5}, {"needs_admission": False}, {}, {"needs_admission": True}):
         assert not visit.ending
@@ -99,8 +96,10 @@ async def test_visit_is_sent_only_what_has_changed(home):
 
 
 @pytest.mark.parametrize(("application", "signals", "seconds"), [(Mock(), 1, SAVING_S), (Mock(), 2, 0), (None, 1, 0)])
-async def test_stop_waits_only_briefly_and_only_for_an_application(home, application, signals, seconds, autojump_clock):
-    visit = visits.DeviceSession(add(home, totp=True).device, "", Mock())
+async def test_stop_waits_only_briefly_and_only_for_an_application(
+    spaced_home, application, signals, seconds, autojump_clock
+):
+    visit = visits.DeviceSession(add(spaced_home, totp=True).device, "", Mock())
     visit.application, started = application, trio.current_time()
     send, received = trio.open_memory_channel(signals)
     for _ in range(signals):
@@ -111,11 +110,11 @@ async def test_stop_waits_only_briefly_and_only_for_an_application(home, applica
 
 
 @pytest.mark.usefixtures("walls")
-async def test_waiting_device_is_released_then_warned_of_a_stop_and_revoked_at_once(home, access, monkeypatch):
+async def test_waiting_device_is_released_then_warned_of_a_stop_and_revoked_at_once(spaced_home, access, monkeypatch):
     monkeypatch.setattr(listener, "SAVING_S", 3600)
-    added = add(home, desktop=DeviceDesktop(application="xterm"), needs_admission=True)
+    added = add(spaced_home, desktop=DeviceDesktop(application="xterm"), needs_admission=True)
     (send, signals), log = trio.open_memory_channel(1), io.StringIO()
-    async with controlled(home) as machine, trio.open_nursery() as nursery:
+    async with controlled(spaced_home) as machine, trio.open_nursery() as nursery:
         nursery.start_soon(_wait_for_stop, machine.listener.visits, signals, EventLog(out=log))
         link = await machine.sign_in(added)
         async with LinkConnector(link, GUEST, machine.dial).open() as (socket, desktop):
@@ -138,13 +137,15 @@ async def test_waiting_device_is_released_then_warned_of_a_stop_and_revoked_at_o
 
 
 @pytest.mark.long
-async def test_waiting_device_takes_over_once_admitted_and_obeys_a_new_idle_limit(home, access, tmp_path, monkeypatch):
+async def test_waiting_device_takes_over_once_admitted_and_obeys_a_new_idle_limit(
+    spaced_home, access, tmp_path, monkeypatch
+):
     monkeypatch.setattr(visits, "find_login", partial(find_login, processes=tmp_path / "proc"))
     login = DeviceDesktop(DesktopChoice.LOGIN)
-    earlier, asking = add(home, desktop=login), add(home, "bob", desktop=login, needs_admission=True)
+    earlier, asking = add(spaced_home, desktop=login), add(spaced_home, "bob", desktop=login, needs_admission=True)
     async with (
         logged_in(tmp_path / "proc", monkeypatch),
-        controlled(home) as machine,
+        controlled(spaced_home) as machine,
         machine.connected(await machine.sign_in(earlier)) as first,
     ):
         link = await machine.sign_in(asking)
@@ -152,12 +153,12 @@ async def test_waiting_device_takes_over_once_admitted_and_obeys_a_new_idle_limi
             second = Guest(socket, desktop.session, GUEST)
             await socket.send(Kind.HELLO, link.secret)
             assert json.loads(await second.until(Kind.WELCOME))["waiting"]
-            request = await awaited("alert", lambda: dict(alerts(home)).get("DeviceWaiting"))
+            request = await awaited("alert", lambda: dict(alerts(spaced_home)).get("DeviceWaiting"))
             listed = await access()
             assert "laptop: visiting now" in listed
             assert "bob: waiting for admission" in listed
-            assert not any(map(takeover_reason, home.journals.directories()))
-            await typed(home.path, *request.split("`")[1].split()[1:])
+            assert not any(map(takeover_reason, spaced_home.journals.directories()))
+            await typed(spaced_home.path, *request.split("`")[1].split()[1:])
             assert b"has taken its place" in await first.until(Kind.NO)
             assert "bob: visiting now" in await access()
             await access("change bob --idle 1s")

@@ -17,10 +17,7 @@ from pipeline.child import child
 from tests.browser import CHROMIUM_OFFLINE
 from tests.node.access.application_guest import RESTART, ApplicationGuest, visiting
 from tests.node.access.machine import GUEST, add, alerts, new_home, running
-from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited
-
-__all__ = ["walls"]
 
 pytestmark = pytest.mark.component
 

@@ -30,13 +30,10 @@ from pipeline.child import child
 from pipeline.sources.activity import audit_programs
 from tests.node.access.machine import GUEST, Guest, add, alerts, new_home, running
 from tests.node.access.visits import logged_in, processes_with
-from tests.node.virtual_desktops.walls import walls
 from tests.system.homes import typed
 from tests.system.notifications import private_bus
 from tests.system.recording_home import trail
 from tests.system.waiting import awaited
-
-__all__ = ["walls"]
 
 pytestmark = pytest.mark.component
 

@@ -15,7 +15,7 @@ from tests.system.waiting import awaited
 
 
 @pytest.fixture
-def home(tmp_path):
+def spaced_home(tmp_path):
     return new_home(tmp_path / "my data")
 
 

@@ -19,10 +19,9 @@ from node.commands.logged import local_actor, log_job_session, run_logged
 from node.health.check_home import check_admin_log
 from node.home.data_directory import Home
 from node.text.console import Console
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.system.breaking import namespace_error, within_namespaces
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

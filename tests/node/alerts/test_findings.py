@@ -21,9 +21,8 @@ from node.health import check_home as at_home
 from node.health import doctor as examination
 from node.home.data_directory import Home
 from node.tor.onion import onion_of
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 ONION = f"/onion3/{onion_of(bytes(32))}:4001"

@@ -20,9 +20,8 @@ from node.health.monitor import check_once, check_uncredited
 from node.health.status import protection_status
 from node.home.data_directory import Home
 from tests.node.alerts.receivers import receiver
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 BEGAN = 1_790_000_000_000
 

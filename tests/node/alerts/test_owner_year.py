@@ -20,10 +20,9 @@ from node.home import disks
 from node.search.upkeep import INDEX
 from node.sessions.upkeep import RECOVERY, RETENTION, STAMPING
 from node.upkeep.schedule import UpkeepHost
-from tests.node.backup.machines import Machine, machine
+from tests.node.backup.machines import Machine
 from tests.node.upkeep.single_pass import run_pass
 
-__all__ = ["machine"]
 pytestmark = pytest.mark.component
 FIRST_WARNING_DAYS = 4
 """A recording that is so many days without a second copy has been preceded by a warning about the backup."""

@@ -10,10 +10,9 @@ import pytest
 
 from node.appliance.cloud_init import Seed, boot_offset, derive_wifi_key
 from node.exits import UsageError
-from tests.node.appliance.seeds import read, required_options
-from tests.node.command_line import Typed, passphrase, typed
+from tests.node.appliance.seeds import read
+from tests.node.command_line import Typed
 
-__all__ = ["passphrase", "required_options", "typed"]
 pytestmark = [pytest.mark.component, pytest.mark.extended]
 
 CLOUD_INIT = Path("/usr/lib/python3/dist-packages/cloudinit/config/schemas/schema-cloud-config-v1.json")

@@ -17,10 +17,9 @@ from node.appliance import recovery
 from node.health.check_home import vault
 from node.home.data_directory import Home
 from node.wallet.sign_in_factors import is_passphrase
-from tests.node.appliance.seeds import read, required_options
-from tests.node.command_line import Typed, passphrase, typed
+from tests.node.appliance.seeds import read
+from tests.node.command_line import Typed
 
-__all__ = ["passphrase", "required_options", "typed"]
 pytestmark = pytest.mark.component
 
 REAL = ("base32", "cat", "cp", "cut", "head", "install", "mkdir", "mktemp", "mv", "rm", "sed", "sha256sum", "touch")

@@ -18,9 +18,8 @@ from node.health.check_system import boot
 from node.home.data_directory import Home
 from node.home.settings_file import settings_version
 from node.web.settings.editing import prepare_edit
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 SNOWFLAKE = "snowflake 192.0.2.3:80"

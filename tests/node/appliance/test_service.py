@@ -10,9 +10,8 @@ from node.appliance.unit import Reach, Service, unit
 from node.cli import main
 from node.exits import UsageError
 from node.home.data_directory import Home
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -1,5 +1,5 @@
 """Fixtures for the tests of backups."""
 
-from tests.node.backup.machines import cloud, disk, machine, server
+from tests.node.backup.machines import cloud, server
 
-__all__ = ["cloud", "disk", "machine", "server"]
+__all__ = ["cloud", "server"]

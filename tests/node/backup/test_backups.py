@@ -31,9 +31,8 @@ from node.store import Put
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault, seal_vault
 from tests.node.backup.machines import restore_with_keys
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 DAY = 86_400_000
 
 

@@ -21,9 +21,7 @@ from node.objectstore.s3 import Bucket, BucketKeys, open_bucket
 from node.tor.onion import onion_of
 from node.wallet.vault import open_vault, seal_vault
 from tests.node.backup.servers import KEYS, WRITER_KEYS, bucket, configure, rclone, seaweedfs, socks_to
-from tests.node.command_line import home, passphrase, recorded, typed
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -16,10 +16,9 @@ from node.objectstore.s3 import open_bucket as bucket_at
 from node.objectstore.s3_address import parse_bucket_url
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3
 from tests.node.backup.servers import KEYS, bucket, socks_to
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.tor.certificates import server_context
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 CALLS: dict[str, Callable[[Bucket], object]] = {

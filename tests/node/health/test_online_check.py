@@ -32,14 +32,12 @@ from node.tor.interface import OnionService, TorState, TorStatus
 from node.tor.onion import Onion, onion_of
 from node.tor.socks import DialFailedError
 from tests.node.health.online import logged_checks, outcomes, safe_report, webhook
-from tests.node.tor.road import no_network
 from tests.node.updates.publishers import Publishers
 from tests.node.web.clients import csrf_of, served, signed_in
 from tests.reservations import free_port
 from tests.system.homes import typed
 from tests.system.waiting import awaited
 
-__all__ = ["no_network"]
 pytestmark = pytest.mark.component
 AFTER_TOR = ("publish", "dial", "round_trip", "throughput")
 

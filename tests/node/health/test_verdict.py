@@ -29,12 +29,11 @@ from node.web.pages.i18n import Localizer
 from node.web.pages.overview import Diagnoses, overview
 from node.web.session_pages.descriptions import Description
 from pipeline.clock import wall_ms
-from tests.node.backup.machines import Machine, disk, machine
+from tests.node.backup.machines import Machine
 from tests.node.backup.reports import printed
 from tests.node.health.daemon_status import DAEMON_STATUS
 from tests.node.web.rendering import render
 
-__all__ = ["disk", "machine"]
 pytestmark = pytest.mark.component
 NO_SESSIONS = ProtectionTotals(replicated=0, backed_up=0, unconfirmed=0, unprotected=0, overdue=False)
 

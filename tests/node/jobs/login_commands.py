@@ -16,7 +16,7 @@ Run = Callable[..., tuple[int, dict[str, Any]]]
 
 
 @pytest.fixture
-def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
+def login_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
     monkeypatch.setattr(at_login, "SERVER_WAIT_S", 0)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={tmp_path}/no-bus")
@@ -31,9 +31,9 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
 
 
 @pytest.fixture
-def run(home: Home, capsys: pytest.CaptureFixture[str]) -> Run:
+def run_command(login_home: Home, capsys: pytest.CaptureFixture[str]) -> Run:
     def typed(*words: str) -> tuple[int, dict[str, Any]]:
-        code = main(["--home", str(home.path), "--json", *words])
+        code = main(["--home", str(login_home.path), "--json", *words])
         return code, json.loads(capsys.readouterr().out)
 
     return typed

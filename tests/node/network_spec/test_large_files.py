@@ -25,9 +25,7 @@ from node.web.middleware import BODY_BYTES_MAX, NETWORK_FILE_PATHS
 from tests.consensus import long_history
 from tests.consensus.worlds import key
 from tests.node.network_spec.networks import AUTHOR, GENESIS, TERMS
-from tests.node.web.clients import Operator, ann, csrf_of
-
-__all__ = ["ann"]
+from tests.node.web.clients import Operator, csrf_of
 
 pytestmark = pytest.mark.component
 

@@ -27,11 +27,10 @@ from tests.node.network_spec.networks import PAYOUTS
 from tests.node.payouts.payer import SIGNERS, FixedPayroll, paying, sending
 from tests.node.payouts.payroll_shell import Shell, name_members
 from tests.node.payouts.periods import BOUGHT, OTHER, TERMS, period_end
-from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, WORKER, close_period, in_tmp, signers_of
+from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, WORKER, close_period, signers_of
 from tests.node.web.clients import served, signed_in
 
-__all__ = ["in_tmp"]
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.usefixtures("in_tmp")]
 STATEMENT = ("treasury", "statement")
 SUMMARIES = ("opening", "closing", "balance")
 

@@ -13,10 +13,9 @@ from node.home.data_directory import Home
 from node.payouts.batches.batch import BatchFile
 from node.payouts.batches.inbox import BatchStep, mark_paid, next_batch
 from node.payouts.batches.send_problems import SHOWN_S, note_problem
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 from tests.node.payouts.batches import BATCH, NETWORK, SIGNERS, approved
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -23,12 +23,11 @@ from node.text.console import Console
 from node.tron import routers
 from node.tron.addresses import format_address
 from node.tron.transactions import BlockRef, ContractCall, Deploy, Operation, TrxTransfer, deployed_at, draft, txid
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 from tests.node.control.declared import checked_call, control_of
 from tests.node.payouts.bank import ME, OTHER, PAYEE, SECRET, TRX, USDT, Bank, bank
 from tests.node.payouts.commands import Keyboard
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 TOKEN, TREASURY, ROUTER, KYC_ROUTER = (Address(bytes([number]) * 20) for number in range(1, 5))
 PAYOUTS = Payouts(Digest(bytes(32)), TOKEN, TREASURY, ROUTER, KYC_ROUTER, OTHER, (ME, PAYEE, OTHER), 0)

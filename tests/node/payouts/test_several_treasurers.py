@@ -19,10 +19,9 @@ from node.tron.addresses import format_address
 from node.tron.router_state import pending_change, settings_of
 from tests.node.payouts.commands import typed
 from tests.node.payouts.payer import PayingNetwork, paying
-from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, Signers, close_period, in_tmp, signers_of
+from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, Signers, close_period, signers_of
 
-__all__ = ["in_tmp"]
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.usefixtures("in_tmp")]
 Capture = pytest.CaptureFixture[str]
 
 

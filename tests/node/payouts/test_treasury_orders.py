@@ -31,12 +31,9 @@ from node.tron.addresses import format_address
 from node.tron.router_state import direct_predecessors, read_router
 from node.tron.transactions import BlockRef, TrxTransfer, draft, read
 from tests.node.payouts.payer import AUTHOR, INCOME, NETWORK, SIGNERS, paying
-from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, WORKER, close_period, in_tmp, signers_of
+from tests.node.payouts.treasury_signers import EXCHANGE, HOLDER, OFFICE, TO, WORKER, close_period, signers_of
 
-__all__ = ["in_tmp"]
-
-
-pytestmark = pytest.mark.component
+pytestmark = [pytest.mark.component, pytest.mark.usefixtures("in_tmp")]
 
 CAPS = routers.Caps(400 * USDT, 1_200 * USDT)
 

@@ -163,6 +163,6 @@ async def close_period(stage: PayingNetwork) -> PeriodSpan:
     return span
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def in_tmp(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)

@@ -17,10 +17,8 @@ from node.proofs.extract import ExtractRequest, extract
 from node.proofs.verify import VerifyRequest, verify
 from node.web.accounts import Accounts, Scope
 from pipeline.sealing import writer
-from tests.node.command_line import home, passphrase, recorded, typed
 from tests.node.web.application import new_app
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

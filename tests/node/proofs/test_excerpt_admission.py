@@ -16,14 +16,12 @@ from node.proofs.excerpt_plan import plan_excerpt
 from node.proofs.excerpt_selection import ExcerptSelection
 from pipeline.sources.activity.audit_buffer import line
 from pipeline.stream import Stream
-from tests.node.command_line import home, passphrase, typed
 from tests.node.proofs import long_recordings
 from tests.node.proofs.long_recordings import ORIGIN, markers, opened, record_desktop
 from tests.node.web.clients import PHRASE, signed_in
 from tests.node.web.served_recording import recorded
 from tests.pipeline.sessions import terms
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 GUEST = KeyPair.from_seed(bytes(32))
 EXPORT = ("export", "last", "--exhibit", "--playable-passphrase-file", "passphrase")

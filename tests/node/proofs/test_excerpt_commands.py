@@ -19,7 +19,6 @@ from node.sessions.local import LocalSessions
 from pipeline.proofs.archive import entries
 from pipeline.proofs.timestamps import MANIFEST
 from pipeline.stream import Stream
-from tests.node.command_line import home, passphrase, recorded, typed
 from tests.node.proofs import long_recordings
 from tests.node.proofs.long_recordings import markers, record_desktop
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
@@ -27,7 +26,6 @@ from tests.pipeline.sessions import archived
 from tests.released.archives import check_out_program
 from tests.vectors.make_exhibit import DIRECTORY as EXHIBITS
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 EXPORT = ("export", "last", "--playable-passphrase-file", "passphrase")
 ACCEPT = ("--excerpt", "--passphrase-file", "passphrase")

@@ -28,13 +28,11 @@ from pipeline.proofs import lucid_check
 from pipeline.sources import sound
 from pipeline.stream import Stream
 from pipeline.video import boxes
-from tests.node.command_line import home, passphrase, recorded, typed
 from tests.node.proofs.long_recordings import _store, markers, opened, record_damaged, record_desktop
 from tests.pipeline.excerpts import HEADERS
 from tests.pipeline.sessions import STARTED, retold, seal, terms
 from tests.vectors.make_exhibit import DIRECTORY, DIRECTORY_V2
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 SESSION, EXCERPT, PHRASE = DIRECTORY / "session.zip", DIRECTORY / "excerpt.zip", str(DIRECTORY / "passphrase")
 SESSION_V2, EXCERPT_V2 = DIRECTORY_V2 / "session.zip", DIRECTORY_V2 / "excerpt.zip"

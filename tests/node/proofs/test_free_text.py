@@ -19,10 +19,8 @@ from pipeline.sealing import recovery
 from pipeline.sealing.journal import Journal
 from pipeline.sealing.participants import save_notes
 from pipeline.stream import Stream
-from tests.node.command_line import home, passphrase, recorded, typed
 from tests.pipeline.sessions import STARTED, Disk, keys, small, terms
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 AT = Millis(STARTED)

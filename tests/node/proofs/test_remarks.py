@@ -15,12 +15,10 @@ from node.sessions.export.proof_page import page_beside, page_with
 from node.sessions.local_fallback import NodeCaller
 from pipeline.proofs.remarks import Remarks
 from pipeline.sealing.seal import expand, extract
-from tests.node.command_line import home, passphrase, recorded, typed
 from tests.pipeline.packagings import playable
 from tests.pipeline.sessions import small
 from tests.released.archives import check_out_program
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -26,12 +26,11 @@ from node.text.ordinary_text import fold_accents
 from node.wallet.passphrases import unlock
 from pipeline.child import child
 from pipeline.proofs.manifest import Participant, Role
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 from tests.node.search.recordings import GUEST, add_session, event, video
 from tests.pipeline.sessions import STARTED
 from tests.system.waiting import within
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 TRAIL = (

@@ -17,9 +17,7 @@ from node.sessions.recording.observer import RecordObserver
 from node.sessions.recording.record import record
 from node.sessions.recording.request import RecordRequest
 from node.wallet.passphrases import unlock
-from tests.node.command_line import home, passphrase, typed
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -25,10 +25,9 @@ from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3
 from tests.node.backup.servers import KEYS
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.sessions.stored_sessions import offload_all
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 SEED = bytes(32)
 

@@ -16,10 +16,9 @@ from node.sessions.storage.tiers import chunks_of
 from node.store.chunks.tiers import ChunksUnavailableError, TieredChunks
 from tests.node.backup.machines import restore_with_keys
 from tests.node.backup.servers import KEYS, bucket, seaweedfs
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.node.sessions.stored_sessions import offload_all
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 

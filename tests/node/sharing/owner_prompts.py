@@ -16,7 +16,7 @@ from tests.node.sharing.desktop_harness import KEYS, DesktopHarness, FakeGuest, 
 from tests.system.waiting import awaited
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def no_session_bus(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("DBUS_SESSION_BUS_ADDRESS", raising=False)
 

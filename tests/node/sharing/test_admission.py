@@ -19,9 +19,8 @@ from node.sharing.protocol import SharingMessageKind as Kind
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.rights import Right
 from pipeline.stream import Fragment
-from tests.node.sharing.desktop_harness import KEYS, NETWORK, OPENING, Owner, at_once, desktop_harness
+from tests.node.sharing.desktop_harness import KEYS, NETWORK, OPENING, Owner, desktop_harness
 
-__all__ = ["at_once"]
 pytestmark = pytest.mark.usefixtures("at_once")
 ANN, BOB = (keys.public for keys in KEYS[:2])
 

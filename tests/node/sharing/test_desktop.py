@@ -16,10 +16,8 @@ from pipeline.proofs.manifest import Role, consent
 from pipeline.proofs.rights import RIGHT_NAMES
 from pipeline.stream import Fragment
 from pipeline.video.boxes import frame
-from tests.node.sharing.desktop_harness import EPOCH, KEYS, NETWORK, OPENING, at_once, desktop_harness
+from tests.node.sharing.desktop_harness import EPOCH, KEYS, NETWORK, OPENING, desktop_harness
 from tests.system.waiting import PATIENCE_S
-
-__all__ = ["at_once"]
 
 
 async def test_guest_signs_consent_then_receives_frames_from_a_keyframe() -> None:

@@ -21,9 +21,9 @@ from node.sharing.files.shared_folder import build_file_list
 from node.sharing.guest import guest_files
 from node.sharing.policies.policy import UNRESTRICTED
 from pipeline.proofs.rights import Right
-from tests.node.sharing.transfer_harness import CONTENT, _impatient, transfer_harness
+from tests.node.sharing.transfer_harness import CONTENT, transfer_harness
 
-__all__ = ["_impatient"]
+pytestmark = pytest.mark.usefixtures("short_transfer_delays")
 
 
 def files_in(folder: Path) -> dict[str, bytes]:

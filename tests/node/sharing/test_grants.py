@@ -11,9 +11,8 @@ from node.sharing.connections.guests import display_name
 from node.sharing.input.input_queue import AGE_MAX_S
 from node.sharing.input.input_stream import RESUME_S
 from node.sharing.protocol import DIALOG_S, SharingMessageKind
-from tests.node.sharing.desktop_harness import KEYS, Owner, at_once, desktop_harness
+from tests.node.sharing.desktop_harness import KEYS, Owner, desktop_harness
 
-__all__ = ["at_once"]
 pytestmark = pytest.mark.usefixtures("at_once")
 
 

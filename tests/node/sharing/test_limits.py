@@ -17,18 +17,10 @@ from node.sharing.protocol import SharingMessageKind
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.proofs.rights import Right
-from tests.node.sharing.desktop_harness import (
-    KEYS,
-    NETWORK,
-    OPENING,
-    DesktopHarness,
-    FakeGuest,
-    at_once,
-    desktop_harness,
-)
-from tests.node.sharing.transfer_harness import _impatient, transfer_harness
+from tests.node.sharing.desktop_harness import KEYS, NETWORK, OPENING, DesktopHarness, FakeGuest, desktop_harness
+from tests.node.sharing.transfer_harness import transfer_harness
 
-__all__ = ["_impatient", "at_once"]  # _impatient shortens the delays of file transfers
+pytestmark = pytest.mark.usefixtures("short_transfer_delays")
 
 
 def apply_policy(stage: DesktopHarness, policy: Policy, *, named: Policy | None = None) -> list[str]:

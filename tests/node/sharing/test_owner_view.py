@@ -21,10 +21,10 @@ from node.tor.interface import LatestStatus, TorState, TorStatus
 from node.tor.onion import onion_of
 from pipeline.proofs.rights import CONTROL, Right
 from tests.node.sharing.desktop_harness import KEYS, desktop_harness
-from tests.node.sharing.owner_prompts import arrive, asked, no_session_bus, viewed
+from tests.node.sharing.owner_prompts import arrive, asked, viewed
 from tests.system.waiting import awaited
 
-__all__ = ["no_session_bus"]
+pytestmark = pytest.mark.usefixtures("no_session_bus")
 
 
 @pytest.mark.parametrize(

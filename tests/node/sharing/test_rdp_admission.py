@@ -17,9 +17,8 @@ from node.sharing.host.rdp_host import RdpGuest, RdpServer
 from node.sharing.input.rdp_gate import Presses, RdpGate
 from node.sharing.protocol import BY_RDP
 from node.sharing.protocol import SharingMessageKind as Kind
-from tests.node.sharing.desktop_harness import KEYS, at_once, desktop_harness
+from tests.node.sharing.desktop_harness import KEYS, desktop_harness
 
-__all__ = ["at_once"]
 pytestmark = pytest.mark.usefixtures("at_once")
 
 

@@ -23,9 +23,9 @@ from node.sharing.files.transfer_storage import PNG, PartialUpload
 from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind, SharingMessageReader
 from pipeline.proofs.rights import Right
 from tests.node.sharing.desktop_harness import KEYS, FakeGuest
-from tests.node.sharing.transfer_harness import CONTENT, _impatient, transfer_harness
+from tests.node.sharing.transfer_harness import CONTENT, transfer_harness
 
-__all__ = ["_impatient"]
+pytestmark = pytest.mark.usefixtures("short_transfer_delays")
 
 
 DIGEST = blake3(CONTENT).hexdigest()

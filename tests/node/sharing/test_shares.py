@@ -15,10 +15,8 @@ from node.home.data_directory import Home
 from node.sessions.recording.journal_lock import recording_lock
 from node.sharing.host.sockets import serve_owner
 from node.sharing.protocol import OWNER
-from tests.node.command_line import home, passphrase, typed
 from tests.node.sharing.desktop_harness import KEYS, OPENING, DesktopHarness, Owner, desktop_harness
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 ANN, BOB = (keys.public.hex() for keys in KEYS[:2])
 LINK = {"invitation": "http://a.onion/#secret", "link": "http://a.onion/#secret", "watches": False, "expires": 1}

@@ -17,10 +17,8 @@ from node.sessions.recording.pause_control import serve_pause_requests
 from node.sessions.recording.recorder import Recorder
 from node.sharing.host.takeover import take_over_display, takeover_reason
 from node.sharing.protocol import GUESTS
-from tests.node.command_line import Typed, home, passphrase, recorded, typed
+from tests.node.command_line import Typed
 from tests.system.waiting import PATIENCE_S
-
-__all__ = ["home", "passphrase", "recorded", "typed"]
 
 
 def new_session(home: Home, number: int) -> tuple[SessionId, Path]:

@@ -26,8 +26,8 @@ from tests.system.waiting import PATIENCE_S
 CONTENT = random.Random(1).randbytes(40 * PIECE_BYTES + 7)
 
 
-@pytest.fixture(autouse=True)
-def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def short_transfer_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hosting_files, "PAUSE_S", 0)
     monkeypatch.setattr(guest_files, "RETRY_S", 0.01)
 

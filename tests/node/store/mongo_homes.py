@@ -28,7 +28,7 @@ def url(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.fixture
-def home(tmp_path: Path) -> Home:
+def filled_home(tmp_path: Path) -> Home:
     """A data directory with some rows in its local store."""
     made = Home(tmp_path / "home")
     made.create()

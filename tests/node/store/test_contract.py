@@ -27,11 +27,10 @@ from node.testbed.doubles.memory_store import MemoryStore
 from pipeline.stores import NoSpaceError
 from tests import mongod
 from tests.examples import examples
-from tests.mongod import shared_cluster
 from tests.node.store.memory_chunks import MemoryChunks
 from tests.node.store.sample_rows import many_rows
 
-__all__ = ["shared_cluster"]
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 Engine = Callable[[Path], AbstractAsyncContextManager[Store]]
 

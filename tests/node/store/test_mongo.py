@@ -25,11 +25,10 @@ from node.store.mongodb.mongourl import InvalidClusterUrlError, validate_url
 from node.store.rows import decode
 from pipeline import durable
 from tests import mongod
-from tests.mongod import shared_cluster
-from tests.node.store.mongo_homes import ROWS, home, stored_rows, url
+from tests.node.store.mongo_homes import ROWS, stored_rows
 from tests.system.waiting import awaited
 
-__all__ = ["home", "shared_cluster", "url"]
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 
 def is_marked_as_copy(home: Home) -> bool:
@@ -79,19 +78,21 @@ def test_members_with_host_names_are_refused(kind: str) -> None:
 
 @pytest.mark.component
 @pytest.mark.extended
-async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(url: str, home: Home, tmp_path: Path) -> None:
-    await store_location.move_to(home, url, "", lambda _: None)
-    old = (home.store / "data.mdb").read_bytes()
-    async with open_store(home) as store:
+async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(
+    url: str, filled_home: Home, tmp_path: Path
+) -> None:
+    await store_location.move_to(filled_home, url, "", lambda _: None)
+    old = (filled_home.store / "data.mdb").read_bytes()
+    async with open_store(filled_home) as store:
         await store.commit([Put("sessions", (99,), b"late")])
-    (home.store / "data.mdb").write_bytes(old)
-    assert (await stored_rows(home))[99,] == b"late", "one transaction behind"
-    async with open_store(home) as store:
+    (filled_home.store / "data.mdb").write_bytes(old)
+    assert (await stored_rows(filled_home))[99,] == b"late", "one transaction behind"
+    async with open_store(filled_home) as store:
         for number in range(100, 103):
             await store.commit([Put("sessions", (number,), b"later")])
-    (home.store / "data.mdb").write_bytes(old)
-    home.redo.unlink()
-    assert len(await stored_rows(home)) == len(ROWS) + 4, "many behind, and nothing beside it that would help"
+    (filled_home.store / "data.mdb").write_bytes(old)
+    filled_home.redo.unlink()
+    assert len(await stored_rows(filled_home)) == len(ROWS) + 4, "many behind, and nothing beside it that would help"
 
     other = Home(tmp_path / "other")
     other.create()
@@ -100,7 +101,7 @@ async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(url: str, ho
     other.write_settings({"store_at": url})
     with pytest.raises(OtherWriterError, match="lucid-node store adopt"):
         await stored_rows(other)
-    async with open_store(home) as store:
+    async with open_store(filled_home) as store:
         aside = await store_location.adopt(other, url, "")
         with pytest.raises(OtherWriterError, match=r"another machine|store adopt"):
             await store.commit([Put("sessions", (0,), b"too late")])
@@ -110,8 +111,8 @@ async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(url: str, ho
         assert store.peek("sessions", (0,)) == b"own"
     async with open_store(other) as store:
         await store.commit([Put("sessions", (0,), b"theirs")])
-    await store_location.adopt(home, url, "")
-    assert (await stored_rows(home))[0,] == b"theirs", "the older file beside the store brings nothing back"
+    await store_location.adopt(filled_home, url, "")
+    assert (await stored_rows(filled_home))[0,] == b"theirs", "the older file beside the store brings nothing back"
 
 
 STEPS: list[tuple[object, str]] = [
@@ -151,51 +152,54 @@ def killed_at(step: int, move: Callable[[], object]) -> bool:
 )  # raised by Python 3.12; the remaining threads are idle
 @pytest.mark.component
 @pytest.mark.extended
-def test_move_killed_at_any_step_loses_nothing_and_resumes(url: str, home: Home) -> None:
+def test_move_killed_at_any_step_loses_nothing_and_resumes(url: str, filled_home: Home) -> None:
     def there() -> None:
-        trio.run(store_location.move_to, home, url, "", lambda _: None)
+        trio.run(store_location.move_to, filled_home, url, "", lambda _: None)
 
     def back() -> None:
-        trio.run(store_location.move_back, home)
+        trio.run(store_location.move_back, filled_home)
 
-    for move, is_over in ((there, lambda: home.config().store_at == url), (back, lambda: not home.config().store_at)):
+    for move, is_over in (
+        (there, lambda: filled_home.config().store_at == url),
+        (back, lambda: not filled_home.config().store_at),
+    ):
         told, kills = 0, 0
         while killed_at(kills, move):
             kills += 1
-            if home.config().store_at or not is_marked_as_copy(home):
-                assert trio.run(stored_rows, home) == ROWS
+            if filled_home.config().store_at or not is_marked_as_copy(filled_home):
+                assert trio.run(stored_rows, filled_home) == ROWS
             else:
                 with pytest.raises(UnavailableError, match="`lucid-node store move` to finish the interrupted move"):
-                    trio.run(stored_rows, home)
+                    trio.run(stored_rows, filled_home)
                 told += 1
         assert kills >= 4
         assert told >= 1
         assert is_over()
-        assert not home.moving.exists()
-        assert trio.run(stored_rows, home) == ROWS
+        assert not filled_home.moving.exists()
+        assert trio.run(stored_rows, filled_home) == ROWS
     with pytest.raises(UsageError, match="already has the records of a node"):
         there()
-    trio.run(store_location.drop, home, url, "")
+    trio.run(store_location.drop, filled_home, url, "")
     there()
-    assert trio.run(stored_rows, home) == ROWS
+    assert trio.run(stored_rows, filled_home) == ROWS
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 @pytest.mark.component
 @pytest.mark.extended
-def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, home: Home) -> None:
+def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, filled_home: Home) -> None:
     async def write(value: bytes) -> None:
-        async with open_store(home) as store:
+        async with open_store(filled_home) as store:
             await store.commit([Put("sessions", (0,), value), Put("sessions", (1,), value)])
 
     def kill_or_call(session: ClientSession, value: bytes, is_kept: bool) -> None:
-        is_ours = value in home.redo.read_bytes()  # earlier transactions belong to opening the store
+        is_ours = value in filled_home.redo.read_bytes()  # earlier transactions belong to opening the store
         if is_kept or not is_ours:
             real(session)
         if is_ours:
             os.kill(os.getpid(), signal.SIGKILL)
 
-    trio.run(store_location.move_to, home, url, "", lambda _: None)
+    trio.run(store_location.move_to, filled_home, url, "", lambda _: None)
     real = ClientSession.commit_transaction
     for value, is_kept in ((b"undone", False), (b"done", True)):
         if (child := os.fork()) == 0:
@@ -206,8 +210,8 @@ def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, h
         with closing(MongoRows.at(url)) as rows:
             values = {value for key, value in rows.page(BEGIN)[0].items() if value in {b"undone", b"done"}}
         assert values == ({value} if is_kept else set())
-        home.redo.unlink()  # the redo log has the write in either case
-        after = trio.run(stored_rows, home)
+        filled_home.redo.unlink()  # the redo log has the write in either case
+        after = trio.run(stored_rows, filled_home)
         assert (after[0,], after[1,]) == ((value, value) if is_kept else (ROWS[0,], ROWS[1,]))
         trio.run(write, b"next")
 
@@ -241,16 +245,16 @@ async def test_commits_continue_after_primary_failure_and_none_is_lost(tmp_path:
 
 @pytest.mark.component
 @pytest.mark.extended
-async def test_a_sharded_cluster_spreads_the_records(home: Home) -> None:
+async def test_a_sharded_cluster_spreads_the_records(filled_home: Home) -> None:
     with mongod.servers() as made:
         url = (await trio.to_thread.run_sync(made.sharded)).format("lucid")
         orders = await store_location.shard(url, "", apply=True)
         assert orders[-1] == 'sh.shardCollection("lucid.rows", {_id: "hashed"})'
         with made.client(mongod.PORT) as asked:
             assert asked["config"]["collections"].find_one({"_id": "lucid.rows"})["key"] == {"_id": "hashed"}
-        await store_location.move_to(home, url, "", lambda _: None)
-        async with open_store(home) as store:
+        await store_location.move_to(filled_home, url, "", lambda _: None)
+        async with open_store(filled_home) as store:
             await store.commit([Put("sessions", (99,), b"late")])
-        assert await stored_rows(home) == {**ROWS, (99,): b"late"}
-        await store_location.move_back(home)
-        assert await stored_rows(home) == {**ROWS, (99,): b"late"}
+        assert await stored_rows(filled_home) == {**ROWS, (99,): b"late"}
+        await store_location.move_back(filled_home)
+        assert await stored_rows(filled_home) == {**ROWS, (99,): b"late"}

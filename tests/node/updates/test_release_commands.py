@@ -21,10 +21,9 @@ from node.updates import build, publishing
 from node.updates.tuf_client import ReleaseSource
 from node.updates.tuf_repository import ReleaseRepository
 from pipeline import durable
-from tests.node.command_line import Typed, home, passphrase, typed
+from tests.node.command_line import Typed
 from tests.node.updates.publishers import Publishers, wheel
 
-__all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 

@@ -18,9 +18,6 @@ from node.virtual_desktops.sandbox.guest_folders import guest_folders
 from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.x11.display import authority
-from tests.node.virtual_desktops.walls import walls
-
-__all__ = ["walls"]
 
 pytestmark = [pytest.mark.component, pytest.mark.usefixtures("walls")]
 

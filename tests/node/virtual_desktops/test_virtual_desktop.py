@@ -17,12 +17,8 @@ from node.virtual_desktops import desktop as virtual_desktop
 from node.virtual_desktops.desktop import fresh_desktop, prepare_session
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
-from tests.node.virtual_desktops.walls import walls
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool
-
-__all__ = ["walls"]
-
 
 OWNER = """
 import sys

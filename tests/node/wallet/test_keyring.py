@@ -21,10 +21,8 @@ from node.wallet import secret_service
 from node.wallet.keyring import forget_passphrase, recall_passphrase, remember_passphrase, update_passphrase
 from node.wallet.vault import WrongPassphraseError
 from pipeline.sources.x11.display import authority
-from tests.node.jobs.login_commands import home, run
 from tests.node.wallet.gnome_keyring import private_login
 
-__all__ = ["home", "run"]
 pytestmark = [pytest.mark.component, pytest.mark.extended]
 PHRASE = b"a horse in the rain"
 REMEMBER = ("keys", "seal-tpm", "--keyring", "--passphrase-file", "phrase")
@@ -46,34 +44,34 @@ echo done
 
 
 @pytest.fixture
-async def login(home, monkeypatch):
+async def login(login_home, monkeypatch):
     async with private_login(monkeypatch) as session:
         yield session
 
 
 @pytest.fixture
-def command(run):
-    return lambda *words: trio.to_thread.run_sync(run, *words)
+def command(run_command):
+    return lambda *words: trio.to_thread.run_sync(run_command, *words)
 
 
-async def test_the_next_login_unlocks_until_the_passphrase_is_forgotten(home, command, login):
+async def test_the_next_login_unlocks_until_the_passphrase_is_forgotten(login_home, command, login):
     async with login.keyring():
         for _ in range(2):
             assert await command(*REMEMBER) == (0, {"sealed": True})
         (secret,) = login.secrets()
-    assert PHRASE not in secret + bytes.fromhex(secret.decode()) + home.keyring.read_bytes()
-    assert home.keyring.stat().st_mode & 0o777 == 0o600
-    assert (login_start(home).entry.exists(), login_start(home).needs_unlock) == (True, False)
+    assert PHRASE not in secret + bytes.fromhex(secret.decode()) + login_home.keyring.read_bytes()
+    assert login_home.keyring.stat().st_mode & 0o777 == 0o600
+    assert (login_start(login_home).entry.exists(), login_start(login_home).needs_unlock) == (True, False)
     async with login.keyring():
-        assert unattended_passphrase(home, None) == PHRASE
-        assert unlock_unattended(home, None).masters
+        assert unattended_passphrase(login_home, None) == PHRASE
+        assert unlock_unattended(login_home, None).masters
         assert await command(*FORGET) == (0, {"sealed": False})
-        assert (login.secrets(), home.keyring.exists(), login_start(home).needs_unlock) == ([], False, True)
+        assert (login.secrets(), login_home.keyring.exists(), login_start(login_home).needs_unlock) == ([], False, True)
 
 
-async def test_commands_still_need_the_passphrase(home, command, login):
+async def test_commands_still_need_the_passphrase(login_home, command, login):
     async with login.keyring():
-        remember_passphrase(home, PHRASE)
+        remember_passphrase(login_home, PHRASE)
         for words in (
             ("export", "--out", "keys.backup", "--export-passphrase-file", "phrase"),
             ("change-passphrase", "--new-passphrase-file", "phrase"),
@@ -84,49 +82,49 @@ async def test_commands_still_need_the_passphrase(home, command, login):
             assert (code, "is locked" in result["error"]) == (2, True), words
 
 
-async def test_a_locked_keyring_opens_no_dialog_and_follows_a_change(home, command, login):
+async def test_a_locked_keyring_opens_no_dialog_and_follows_a_change(login_home, command, login):
     Path("new").write_text("another horse")
     async with login.keyring():
-        remember_passphrase(home, PHRASE)
+        remember_passphrase(login_home, PHRASE)
         login.lock()
         with pytest.raises(UsageError, match="the keys are locked"):
-            unattended_passphrase(home, None)
+            unattended_passphrase(login_home, None)
         assert "keyring is locked" in (await command(*REMEMBER))[1]["error"]
         with pytest.raises(UnavailableError, match="is locked"), secret_service._connection() as connection:
             unlock_objects(connection, ["/org/freedesktop/secrets/collection/login"])
         change = ("keys", "change-passphrase", "--passphrase-file", "phrase", "--new-passphrase-file", "new")
         assert (await command(*change))[0] == 0
     async with login.keyring():
-        assert unattended_passphrase(home, None) == b"another horse"
+        assert unattended_passphrase(login_home, None) == b"another horse"
         login.lock()
         assert (await command(*FORGET))[0] == 0
     async with login.keyring():
-        assert recall_passphrase(home) is None
+        assert recall_passphrase(login_home) is None
 
 
-async def test_a_missing_stale_or_hanging_keyring_leaves_the_keys_locked(home, command, login, monkeypatch):
+async def test_a_missing_stale_or_hanging_keyring_leaves_the_keys_locked(login_home, command, login, monkeypatch):
     assert "has no keyring" in (await command(*REMEMBER))[1]["error"]
-    assert (home.keyring.exists(), login_start(home).command) == (False, None)
+    assert (login_home.keyring.exists(), login_start(login_home).command) == (False, None)
     async with login.keyring() as daemon:
-        remember_passphrase(home, b"an earlier passphrase")
+        remember_passphrase(login_home, b"an earlier passphrase")
         with pytest.raises(WrongPassphraseError):
-            unattended_passphrase(home, None)
+            unattended_passphrase(login_home, None)
         for secret in (b"00" * 32, b"00", b"\xff"):
-            secret_service.store_secret(home.path, secret)
-            assert recall_passphrase(home) is None
-        remember_passphrase(home, PHRASE)
+            secret_service.store_secret(login_home.path, secret)
+            assert recall_passphrase(login_home) is None
+        remember_passphrase(login_home, PHRASE)
         daemon.signal(signal.SIGSTOP)
         await trio.to_thread.run_sync(os.waitid, os.P_PID, daemon.pid, os.WSTOPPED)
         monkeypatch.setattr(secret_service, "TIMEOUT_S", 0.2)
-        assert recall_passphrase(home) is None
+        assert recall_passphrase(login_home) is None
     for address in (f"unix:path={login.folder}/bus", "unix:path=/nonexistent", "disabled:", "autolaunch:a=b"):
         monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", address)
-        assert recall_passphrase(home) is None
+        assert recall_passphrase(login_home) is None
 
 
-async def test_the_question_at_login_closes_when_the_keyring_opens(home, login, monkeypatch):
+async def test_the_question_at_login_closes_when_the_keyring_opens(login_home, login, monkeypatch):
     async with login.keyring():
-        remember_passphrase(home, PHRASE)
+        remember_passphrase(login_home, PHRASE)
     monkeypatch.setattr(open_at_login, "POLL_S", 0.05)
 
     async def open_keyring_instead(*_question):
@@ -135,38 +133,40 @@ async def test_the_question_at_login_closes_when_the_keyring_opens(home, login, 
 
     monkeypatch.setattr(open_at_login, "ask_at_login", open_keyring_instead)
     with trio.fail_after(120):
-        assert await open_at_login._ask_to_unlock(home, True) == "keyring"
+        assert await open_at_login._ask_to_unlock(login_home, True) == "keyring"
 
 
-def test_the_keyring_is_not_contacted_without_consent(home, tmp_path):
+def test_the_keyring_is_not_contacted_without_consent(login_home, tmp_path):
     with socket.socket(socket.AF_UNIX) as bus:
         bus.bind("no-bus")  # the address that `home` sets
         bus.listen()
         bus.setblocking(False)
         with pytest.raises(UsageError):
-            unattended_passphrase(home, None)
-        update_passphrase(home, PHRASE)
-        forget_passphrase(home)
+            unattended_passphrase(login_home, None)
+        update_passphrase(login_home, PHRASE)
+        forget_passphrase(login_home)
         with pytest.raises(BlockingIOError):
             bus.accept()
 
 
-async def test_guests_desktops_cannot_reach_the_keyring(home, login):
+async def test_guests_desktops_cannot_reach_the_keyring(login_home, login):
     def reached(prefix):
-        words = [*prefix, "sh", "-c", PROBE, login.folder, home.keyring]
+        words = [*prefix, "sh", "-c", PROBE, login.folder, login_home.keyring]
         *ways, last = subprocess.run(words, capture_output=True, text=True, timeout=120, check=True).stdout.split()
         assert last == "done"
         return set(ways)
 
     async with login.keyring(), virtual_display(320, 200) as display:
-        remember_passphrase(home, PHRASE)
+        remember_passphrase(login_home, PHRASE)
         assert reached([]) == {"bus", "abstract", "control", "files", "writable", "passphrase"}
         # It shares the owner's network, and with it a bus that has an abstract address.
-        assert reached(bubblewrap.wrap_with_owners_files(home.path)) == {"abstract"}
-        second_keyring = [*bubblewrap.wrap_with_owners_files(home.path), "dbus-run-session", "--", *LIST_KEYRINGS]
+        assert reached(bubblewrap.wrap_with_owners_files(login_home.path)) == {"abstract"}
+        second_keyring = [*bubblewrap.wrap_with_owners_files(login_home.path), "dbus-run-session", "--", *LIST_KEYRINGS]
         listed = subprocess.run(second_keyring, capture_output=True, text=True, timeout=120, check=True).stdout
         assert ("collection/session" in listed, "collection/login" in listed) == (True, False)
-        strict = bubblewrap.wrap_command(display, Path(authority()), None, None, bubblewrap.private_folders(home.path))
+        strict = bubblewrap.wrap_command(
+            display, Path(authority()), None, None, bubblewrap.private_folders(login_home.path)
+        )
         assert reached(strict) == ({"abstract"} if available_barrier() is SocketBarrier.NONE else set())
         if os.geteuid() == 0:  # only root can become another account
             assert reached(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]) == set()

@@ -10,18 +10,20 @@ from tests.node.web.clients import PHRASE, Operator, new_code, served
 
 
 @pytest.fixture
-def recorded(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Machine:
+def recorded_machine(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr("node.home.disks.is_same_disk", lambda *_: False)
     machine.record()
     return machine
 
 
 @pytest.fixture
-async def ann(recorded: Machine) -> AsyncIterator[Operator]:
-    async with served(recorded.path) as (client, accounts, node):
+async def backup_operator(recorded_machine: Machine) -> AsyncIterator[Operator]:
+    async with served(recorded_machine.path) as (client, accounts, node):
         client.app.state.attempts = RequestRateLimiter(1_000, 1_000)
-        operator = Operator(recorded.home, client, accounts, node, accounts.add("ann", "operator", PHRASE.encode()))
-        await operator.sign_in(new_code(recorded.home, operator.secret))
+        operator = Operator(
+            recorded_machine.home, client, accounts, node, accounts.add("ann", "operator", PHRASE.encode())
+        )
+        await operator.sign_in(new_code(recorded_machine.home, operator.secret))
         yield operator
 
 

@@ -19,11 +19,9 @@ from node.sharing.managing.running_share import RunningShare
 from node.web.accounts import ROLES, Scope
 from tests.node.access.machine import add
 from tests.node.access.owner_commands import save_grant, stored
-from tests.node.web.clients import Operator, ann, csrf_of, new_code, signed_in
+from tests.node.web.clients import Operator, csrf_of, new_code, signed_in
 from tests.node.web.feeds import logged
 from tests.node.web.shared_desktops import DESK, LISTED
-
-__all__ = ["ann"]
 
 LOGIN = DeviceDesktop(DesktopChoice.LOGIN)
 DEVICE = {"name": "<b>phone", "desktop": "login", "right mouse": "1"}

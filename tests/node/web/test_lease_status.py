@@ -13,21 +13,20 @@ from node.overlay.replicas.leases import LATE_RETURN, OWN_RENEWAL
 from node.sessions.open_home import open_store
 from node.sessions.storage import own_lease
 from node.store import Put
-from tests.node.backup.machines import Machine, disk, machine
-from tests.node.web.backups_page import ann, page_of, recorded
+from tests.node.backup.machines import Machine
+from tests.node.web.backups_page import page_of
 from tests.node.web.clients import Operator
 
-__all__ = ["ann", "disk", "machine", "recorded"]
 pytestmark = pytest.mark.component
 
 
 async def test_term_is_shown_and_a_missed_renewal_is_reported(
-    ann: Operator, machine: Machine, monkeypatch: pytest.MonkeyPatch
+    backup_operator: Operator, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def warnings(code: str = "lease.overdue") -> list[str]:
         return [finding.mend for finding in check_backup(machine.home) if finding.code == code]
 
-    assert "Lease:" not in await page_of(ann)
+    assert "Lease:" not in await page_of(backup_operator)
     file = machine.path.with_name("club.network")
     created = await run_sync(machine.run, "network", "create", "club", "--mode", "sandbox", "--out", file)
     assert created.code == 0, created
@@ -39,7 +38,7 @@ async def test_term_is_shown_and_a_missed_renewal_is_reported(
     for module in ("node.web.pages.overview", "node.health.status", "node.health.doctor"):
         monkeypatch.setattr(f"{module}.ask", Mock(side_effect=NoDaemonError("stopped")))  # the fake has no full status
     for path in ("/", "/backups"):
-        page = (await ann.client.get(path)).text
+        page = (await backup_operator.client.get(path)).text
         assert "Lease: 2 years." in page, page.partition("<main")[2]
         assert "Last renewed on" in page
     assert await run_sync(warnings) == []
@@ -50,6 +49,6 @@ async def test_term_is_shown_and_a_missed_renewal_is_reported(
         await store.commit([Put("replicas", LATE_RETURN, encode([0]))])
     (warning,) = await run_sync(warnings, "lease.lapsed")
     assert warning.startswith("your lease of 2 years had run out when this node returned")
-    assert "It had run out when this node returned" in (await ann.client.get("/")).text
+    assert "It had run out when this node returned" in (await backup_operator.client.get("/")).text
     monkeypatch.setattr(own_lease, "_CHECKING_MS", 0)
     assert await run_sync(warnings, "lease.lapsed") == []

@@ -11,9 +11,8 @@ from node.network_spec.network_file import seal_terms, write_file
 from node.tron.addresses import format_address
 from node.web.accounts import Scope
 from tests.node.network_spec.networks import AUTHOR, FIRST, PAYOUTS, STRANGER, TERMS
-from tests.node.web.clients import Operator, ann, bearer, signed_in
+from tests.node.web.clients import Operator, bearer, signed_in
 
-__all__ = ["ann"]
 PAGE = "/settings/network/update"
 FIVE = replace(TERMS, sequence=2, storage=replace(ORIGINAL_TERMS, copies=5))
 SEVEN = replace(TERMS, sequence=3, storage=replace(ORIGINAL_TERMS, copies=7))

@@ -12,9 +12,8 @@ from node.tron.addresses import parse_recipient
 from node.web.accounts import Scope
 from node.web.forms.wordings import WORDINGS
 from node.web.middleware import BODY_BYTES_MAX
-from tests.node.web.clients import PHRASE, Operator, ann, bearer, new_code, served, signed_in
+from tests.node.web.clients import PHRASE, Operator, bearer, new_code, served, signed_in
 
-__all__ = ["ann"]
 GERMAN = {"accept-language": "de", "accept": "text/html"}
 
 

@@ -28,12 +28,11 @@ from node.web.settings.network import MEMBERS_SHOWN
 from tests.node.alerts.receivers import push_receiver
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.node.backup.servers import socks_to
-from tests.node.web.clients import PHRASE, Operator, ann, bearer, csrf_of, new_code, signed_in
+from tests.node.web.clients import PHRASE, Operator, bearer, csrf_of, new_code, signed_in
 from tests.node.web.rendering import render
 from tests.system.homes import typed
 from tests.vectors.stored import FOLDER
 
-__all__ = ["ann"]
 PAGES = [
     f"/settings/{name}" for name in ("backups", "alerts", "network", "network/file", "owners", "accounts", "tokens")
 ]

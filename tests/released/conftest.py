@@ -1,0 +1,5 @@
+"""Fixtures that the tests in this folder share."""
+
+from tests.node.backup.machines import disk, machine
+
+__all__ = ["disk", "machine"]
