@@ -92,7 +92,7 @@ PREREQUISITES: Final = {
     "docs/reference/access.md": Prerequisites((("", INIT),)),
     "docs/reference/backups.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
     "docs/reference/keys.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
-    "docs/reference/library.md": Prerequisites((("", INIT), ("", RECORD), ("", 'lucid-node label last "Invoice run"'))),
+    "docs/reference/library.md": Prerequisites((("", INIT), ("", RECORD))),
     "docs/reference/monitoring.md": Prerequisites(
         (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
     ),

@@ -18,7 +18,7 @@ from node.payouts.payrolls.payroll import PeriodSpan, Snapshot, calculate_payrol
 from node.payouts.payrolls.payroll_api import PayrollApi
 from node.tron import routers, transactions
 from node.tron.addresses import format_address
-from tests.audit_programs import PAGE, ROOT, write_program
+from tests.audit_programs import ROOT, write_program
 from tests.node.payouts.bank import ME, OTHER, PAYEE, SECRET, TRX, bank
 from tests.node.payouts.commands import typed
 from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, paying, sending
@@ -77,7 +77,8 @@ async def test_payments_are_compared_with_the_payroll(tmp_path: Path) -> None:
         assert (await audit("overpaid", payroll_of(4_000 * USDT)))[:2] == (1, [holder, worker])
         assert (await audit("underpaid", payroll_of(50_000 * USDT)))[:2] == (1, [holder, worker, small])
 
-        (own_abi,) = re.findall(r"`(router\.abi = .*?)`", PAGE)  # the page's advice for routers without an ABI
+        advice = (ROOT / "docs/reference/upgrading.md").read_text()  # for routers without an ABI
+        (own_abi,) = re.findall(r"`(router\.abi = .*?)`", advice)
         loop = "routers):\n"
         Path(program).write_text(Path(program).read_text().replace(loop, f"{loop}    {own_abi}\n"))
         assert (await audit("own-abi", right))[2] == said
