@@ -222,8 +222,7 @@ class Chain:
         own += await oracle_updates.orders(self.executor, terms, asked.state)
         account = terms.recipient if terms.recipient in self._keys else self._account
         signed = await self._sign_calls(terms.parent, own, account)
-        # These calls use the account's next nonces, so its other pending transactions go into a later block.
-        waiting = self.mempool.best(BASE_FEE, [account] if signed else [])
+        waiting = self.mempool.best_after(BASE_FEE, account, len(signed))
         try:
             name, payload = await self.executor.build(terms, [*signed, *waiting])
         except (PayloadRefusedError, WorkerCrashedError) as error:

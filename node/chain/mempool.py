@@ -242,6 +242,16 @@ class Mempool:
                 heappush(ready, following)
         return chosen
 
+    def best_after(self, base_fee: int, proposer: Address, calls: int) -> list[bytes]:
+        """Select transactions for a block that starts with so many calls of its proposer, which use its next nonces.
+
+        The proposer's other transactions must keep their order, so they wait unless only no-ops have those nonces.
+        """
+        first, mine = self._accounts.get(proposer, (0, 0))[0], self._waiting.get(proposer, {})
+        displaced = [mine[nonce][0] for nonce in range(first, first + calls) if nonce in mine]
+        is_harmless = all(one.to == proposer and not one.value and not one.data for one in displaced)
+        return self.best(base_fee, [] if is_harmless else [proposer])  # the builder skips the displaced ones
+
     def _turns(self, sender: Address, base_fee: int) -> Iterator[_Turn]:
         """Yield the turns of a known account's executable transactions, in nonce order."""
         mine = self._waiting.get(sender, {})

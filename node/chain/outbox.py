@@ -352,20 +352,32 @@ class Outbox:
         if nonce < self._nonce:
             self._set(key, CallStatus(CallState.SENT))  # this transfer may be included on another branch
             return
-        for free in sorted({*range(self._next, nonce)} - {*self._transfers.values()}):
-            await self._spread(key, sign(self._secret, self._chain_id, free, *pay(self.address)))
+        skipped = sorted({*range(self._next, nonce)} - {*self._transfers.values()})
         self._next = max(self._next, nonce + 1) if await self._send(key, nonce) else None
+        if not (signed := self._calls[key].signed):
+            return
+        for free in skipped:
+            sent = read(signed, self._chain_id)  # its fees outbid the later call that had this nonce
+            no_op = sign(self._secret, self._chain_id, free, *pay(self.address), tip=sent.tip, fee=sent.fee)
+            await self._spread(key, no_op)
 
     def _number_for(self, key: Key, least: int) -> int:
         """Choose a call's nonce. Any nonces that it skips are filled with no-op transactions."""
         if key in self._transfers:
             return self._transfers[key]
         call = self._calls[key]
-        if _is_transfer(call) and call.value + 2 * call.gas * FEE_WEI <= self.wei:
+        if self._needs_gap(call) and call.value + 2 * call.gas * FEE_WEI <= self.wei:
             least = max(least, self._nonce + 1)  # we may propose the next block and mint with the next nonce
         while least in self._transfers.values():
             least += 1
         return least
+
+    def _needs_gap(self, call: WantedCall) -> bool:
+        """Return whether a call leaves the next nonce free. A node that mints in every block would never include it."""
+        if _is_transfer(call) or not (call.signed and call.earlier):
+            return _is_transfer(call)
+        nonce = read(call.signed, self._chain_id).nonce
+        return nonce < self._nonce or nonce == self._nonce + 1  # it has lost a second nonce, or has its gap already
 
     async def _is_in(self, key: Key, call: WantedCall, known: Mapping[bytes, TransactionAt | None], final: int) -> bool:
         """Return whether a call is on the canonical branch and need not be sent."""

@@ -278,6 +278,23 @@ def test_taken_nonce_shifts_later_calls_in_order() -> None:
     run_with_outbox(work)
 
 
+async def test_node_that_mints_in_every_block_includes_its_own_calls_in_order() -> None:
+    chain, payee = Branches(), Address(b"\x77" * 20)
+    box = outbox(MemoryStore(), chain)
+    await box.want(("s", "open"), OPEN, Millis(1))
+    await box.want(("s", "head", 0), anchor_head(session_of(), 0, named(7)), Millis(2))
+    for slot in range(8):
+        if slot == 4:
+            assert [type(one) for one in chain.events()] == [SessionOpenedLog, HeadAnchoredLog]
+            await box.want((b"gift",), pay(payee), Millis(3), 7)
+        nonce, _ = await chain.account_of(ME)
+        minting = sign(SECRET, SPEC.chain_id, nonce, Address(b"\x66" * 20), b"", 21_000)
+        chain.block(minting, *chain.mempool.best_after(7, ME, 1), empty=True)
+        await box.settle()
+        await box.settle()
+    assert (len(chain.events()), chain.evm.at(chain.head).balance(payee), len(chain.mempool)) == (2, 7, 0)
+
+
 def test_reorged_call_ends_up_on_chain_once() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         fork = chain.head
