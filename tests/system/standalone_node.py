@@ -66,6 +66,3 @@ async def daemon(home: Home, display: str) -> AsyncIterator[Child]:
         async with child(command, stderr=log.fileno(), ending=signal.SIGTERM) as running:
             await poll_until(home.path, lambda status: status["web"] is not None)
             yield running
-
-
-folder = node_folder  # the name by which test_owner_steps.py imports it

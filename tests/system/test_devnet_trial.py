@@ -11,11 +11,8 @@ import trio
 
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
-from tests.system.devnets import folder
 from tests.system.homes import typed
 from tests.system.manual import ROOT
-
-__all__ = ["folder"]
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 

@@ -15,12 +15,9 @@ from node.virtual_desktops.x_server import virtual_display
 from node.wallet.new_home import unlock_home
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser, downloaded
-from tests.node.tor.road import no_network
-from tests.system.first_run import PHRASE, launched, new_computer, other_disk, sees, set_up
-from tests.system.standalone_node import folder
+from tests.system.first_run import PHRASE, launched, new_computer, sees, set_up
 from tests.system.waiting import PATIENCE_S, awaited
 
-__all__ = ["folder", "no_network", "other_disk"]
 pytestmark = pytest.mark.system
 GUIDES: Final = sorted((Path(__file__).parents[2] / "docs" / "guide").glob("0[1-7]-*.md"))
 LINKS: Final = """return [...document.querySelectorAll(%r)].filter(one => one.checkVisibility())
@@ -145,15 +142,15 @@ async def recommended_steps(owner: Owner) -> set[str]:
     return on_home - sessions | on_export | {named[title] for title in in_guide}
 
 
-async def test_every_recommended_step_can_be_completed(folder: Path, no_network: str, other_disk: Path) -> None:
-    home = new_computer(folder, "home", no_network)
+async def test_every_recommended_step_can_be_completed(node_folder: Path, no_network: str, other_disk: Path) -> None:
+    home = new_computer(node_folder, "home", no_network)
     try:
-        async with virtual_display(800, 600) as display, browser("chromium", folder / "saved") as tab:
-            async with launched(home, tab, folder, display):
+        async with virtual_display(800, 600) as display, browser("chromium", node_folder / "saved") as tab:
+            async with launched(home, tab, node_folder, display):
                 await set_up(tab, home, with_account=False)
             assert home.config().timestamps == "off"
             home.write_settings({"timestamps": "ask"})  # as after an upgrade
-            owner = Owner(tab, home, other_disk, folder / "saved")
+            owner = Owner(tab, home, other_disk, node_folder / "saved")
             assert await recommended_steps(owner) == STEPS.keys()
             for path, complete in STEPS.items():
                 await owner.open(path)

@@ -29,7 +29,6 @@ from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from tests.node.alerts.receivers import receiver
 from tests.node.backup.fake_s3 import fake_s3
-from tests.node.tor.conftest import private_tor
 from tests.node.tor.exits import exit_network
 from tests.pipeline.authorities import serving
 from tests.system import installed_checks as checks
@@ -40,10 +39,9 @@ from tests.system.indicator import indicator
 from tests.system.installation import ROOTS, Installation
 from tests.system.link_guest import LIVE
 from tests.system.manual import ROOT
-from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, server, tor_browser
+from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, tor_browser
 from tests.system.waiting import awaited
 
-__all__ = ["private_tor", "server"]
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(3600), NEEDS_ROOT]
 
 PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}

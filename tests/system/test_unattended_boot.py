@@ -14,11 +14,8 @@ from tests.reservations import free_display
 from tests.system.booted import USER
 from tests.system.link_guest import LIVE
 from tests.system.manual import recipe
-from tests.system.servers import AS_OWNER, GUIDE, HOME, OWN_MACHINE, PHRASE, server, tor_browser
+from tests.system.servers import AS_OWNER, GUIDE, HOME, OWN_MACHINE, PHRASE, tor_browser
 from tests.system.waiting import awaited
-
-__all__ = ["server"]
-
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(900)]
 
