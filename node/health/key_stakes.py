@@ -55,7 +55,7 @@ def key_stakes(home: Home, *, with_identity: bool = True) -> list[KeyStake]:
                 view["problem"] = str(error)
         stakes += () if view is None else view_stakes(view)
     with suppress(CommandError):  # a stopped node's balance is unknown, which matters only with payouts
-        if (account := ask(home.path, STATUS)["account"]) and int(account["lucid"]):
+        if (account := ask(home.path, STATUS).get("account")) and int(account["lucid"]):
             share = ", which share in every later payout" if has_payouts else ""
             message = f"this node's account holds {format_coins(account['lucid'], 2)} LUCID{share}"
             stakes.append(_stake("lucid", message, _EXPORT, is_at_risk=False))
