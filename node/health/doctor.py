@@ -26,8 +26,7 @@ from node.health.finality import adoption_findings, finality_findings, name_memb
 from node.health.growth import growth_findings
 from node.health.isolation import ISOLATED, reaches_no_member, with_dial_errors
 from node.health.status import pending_settings_notice, restart_notice
-from node.health.waiting.calls import finding_of
-from node.health.waiting.listing import waiting_list
+from node.health.waiting.listing import finding_of, waiting_list
 from node.home.data_directory import Home
 from node.net.traffic import REMEDY as TRAFFIC_REMEDY
 from node.network_spec.membership import read_next_network

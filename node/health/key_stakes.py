@@ -13,7 +13,8 @@ from node.exits import CommandError
 from node.health.calls import STATUS
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
-from node.payouts.multisig.treasury_view import TREASURY_VIEW, OwnHoldings, TreasuryView, read_view
+from node.payouts.multisig.treasury_view import read_view
+from node.payouts.multisig.view_calls import TREASURY_VIEW, OwnHoldings, TreasuryView
 from node.text.amounts import format_amount, format_coins
 from node.text.console import format_time
 from node.wallet.passphrases import public_node_id

@@ -40,7 +40,7 @@ from node.health.isolation import reaches_no_member
 from node.health.metrics import protection_figures
 from node.health.report_data import collect_report_data
 from node.health.status import NodeStatus, RunningStatus, status_of
-from node.health.waiting.calls import finding_of
+from node.health.waiting.listing import finding_of
 from node.home.data_directory import Home
 from node.network_spec.credit_limit import is_unexpected_donation
 from node.network_spec.membership import joined_network

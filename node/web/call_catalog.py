@@ -19,7 +19,7 @@ from node.payouts import calls as payouts
 from node.payouts.address_requests import request_calls as payout_requests
 from node.payouts.books import books_calls as books
 from node.payouts.multisig import order_calls as treasury_orders
-from node.payouts.multisig.treasury_view import TREASURY_VIEW
+from node.payouts.multisig.view_calls import TREASURY_VIEW
 from node.payouts.stages import stage_calls as stages
 from node.search import calls as search
 from node.sessions import calls as sessions

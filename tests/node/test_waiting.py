@@ -16,8 +16,8 @@ from node.chain.voting.governance import ProposalState
 from node.cli import parser
 from node.ethereum.secp256k1 import address_of
 from node.health.key_stakes import key_stakes
-from node.health.waiting.calls import WaitingCode, finding_of
-from node.health.waiting.listing import waiting_list
+from node.health.waiting.calls import WaitingCode
+from node.health.waiting.listing import finding_of, waiting_list
 from node.health.waiting.network import endorsement_items, pool_items, proposal_items, revision_items
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Adoption, with_adoptions

@@ -37,6 +37,7 @@ REFUSED = {
     "govern": "no proposal exists",
     "send_coins": "the recipient is not an account",
     **dict.fromkeys(("ping", "lookup"), "no member has the example name"),
+    "treasury_view": "there is no treasury",
     **dict.fromkeys(("payroll", "payouts", "pause_payouts", "tron_account", "tron_order"), "there are no payouts"),
 }
 """Operations that this node answers with an error, which the client must parse too, and why."""

@@ -12,7 +12,7 @@ from node.control.client import ask
 from node.exits import USAGE
 from node.network_spec.membership import load
 from node.network_spec.network_file import stages_of, suggested_nodes
-from node.payouts.multisig.treasury_view import TREASURY_VIEW
+from node.payouts.multisig.view_calls import TREASURY_VIEW
 from node.payouts.payrolls.due_file import DUE_PERIODS
 from node.testbed.payout_demo import PRICE
 from node.tron.addresses import format_address

@@ -32,7 +32,7 @@ from node.payouts.batches.signature_exchange import SignatureExchange
 from node.payouts.batches.signing_api import SigningApi
 from node.payouts.books.statement_api import TreasuryBooks
 from node.payouts.calls import PAUSE_PAYOUTS
-from node.payouts.multisig import order_calls
+from node.payouts.multisig import order_calls, view_calls
 from node.payouts.multisig.order_api import TreasuryOrderApi
 from node.payouts.multisig.order_plans import OrderPlanner
 from node.payouts.multisig.router_keys import RouterKeyTracker
@@ -178,7 +178,7 @@ def refuse_treasury_calls(control: ControlServer, *, has_tron_nodes: bool) -> No
     async def refuse(_request: Request[Any]) -> NoReturn:
         raise UsageError(_NO_PAYOUTS if has_tron_nodes else NO_OWN_NODES)
 
-    for module in (calls, order_calls, stage_calls):
+    for module in (calls, order_calls, stage_calls, view_calls):
         for call in vars(module).values():
             if isinstance(call, DaemonCall) and call.name not in control.calls:
                 control.add(call.name, refuse)

@@ -3,7 +3,6 @@
 from enum import StrEnum
 from typing import Annotated, Final, TypedDict
 
-from node.alerts.findings import Finding
 from node.control.declaration import DaemonCall, HttpRoute, NoFields, Time
 from node.text.console import format_time
 
@@ -72,10 +71,3 @@ def describe_step(item: WaitingItem) -> str:
     if item["command"] is None:
         return deadline and f"it must be done {deadline}"
     return f"run `{item['command']}` {deadline}".rstrip()
-
-
-def finding_of(item: WaitingItem) -> Finding:
-    """Return an entry as a finding, for alerts and `doctor`."""
-    return Finding(
-        item["code"], ": ".join(filter(None, (item["message"], describe_step(item)))), subject=item["subject"]
-    )

@@ -5,9 +5,10 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 
+from node.alerts.findings import Finding
 from node.control.client import ask
 from node.exits import CommandError, reason
-from node.health.waiting.calls import WAITING, WaitingItem, WaitingList
+from node.health.waiting.calls import WAITING, WaitingItem, WaitingList, describe_step
 from node.home.data_directory import Home
 from pipeline.clock import wall_ms
 
@@ -34,3 +35,10 @@ def with_stored_items(home: Home, items: Iterable[WaitingItem], unknown: Iterabl
             listed["waiting_unknown"].append(f"what waits in the treasury is unknown: {cause}")
     listed["waiting"].sort(key=lambda item: (item["command"] is None, item["deadline"] or math.inf))
     return listed
+
+
+def finding_of(item: WaitingItem) -> Finding:
+    """Return an entry as a finding, for alerts and `doctor`."""
+    return Finding(
+        item["code"], ": ".join(filter(None, (item["message"], describe_step(item)))), subject=item["subject"]
+    )

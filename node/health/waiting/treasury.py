@@ -18,7 +18,8 @@ from node.payouts.batches.batch import NEEDED, BatchFile, merge_batches
 from node.payouts.batches.inbox import BatchStep, open_batches
 from node.payouts.batches.send_problems import read_problems
 from node.payouts.multisig.signing_rule import format_choice
-from node.payouts.multisig.treasury_view import TreasuryView, read_view
+from node.payouts.multisig.treasury_view import read_view
+from node.payouts.multisig.view_calls import TreasuryView
 from node.payouts.payrolls.due_file import DuePeriod, read_due
 from node.text.amounts import format_amount
 from node.text.console import format_count, format_time, shell_word

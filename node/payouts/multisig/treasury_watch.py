@@ -17,14 +17,8 @@ from node.files.failures import reporting_failure
 from node.home.data_directory import Home
 from node.network_spec.payout_config import Payouts
 from node.payouts.multisig.treasury import controlling_keys
-from node.payouts.multisig.treasury_view import (
-    TREASURY_VIEW,
-    OwnHoldings,
-    TreasuryView,
-    TronView,
-    read_view,
-    store_view,
-)
+from node.payouts.multisig.treasury_view import read_view, store_view
+from node.payouts.multisig.view_calls import TREASURY_VIEW, OwnHoldings, TreasuryView, TronView
 from node.payouts.payrolls.due_watch import DueWatcher, check_interval_s, wait_for_sending
 from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox

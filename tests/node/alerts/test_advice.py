@@ -17,6 +17,7 @@ from node.files.failures import report_failure
 from node.health.check_home import check_failures
 from node.health.waiting.calls import WaitingCode
 from node.home.data_directory import Home
+from node.manual.sections import section_of_finding
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.tor.interface import TorState
 from node.tron.nodes.requirements import REQUIREMENTS
@@ -29,7 +30,7 @@ from tests.node.web.rendering import render
 
 COMPUTED = {
     # Each expression that computes a code, by its file: the codes that it yields, and whether each stops the node.
-    ("calls.py", "item['code']"): {code.value: False for code in WaitingCode},
+    ("listing.py", "item['code']"): {code.value: False for code in WaitingCode},
     ("check_system.py", "code"): {"setpriv.missing": True, "library.missing": False},
     ("check_portal.py", "codes.get(type(error), 'portal.bus')"): dict.fromkeys(
         ("portal.bus", "portal.missing", "portal.backend"), False
@@ -140,6 +141,7 @@ def test_missing_replica_disk_is_named_on_the_home_page_and_by_doctor(tmp_path, 
         "sentence": advice.sentence,
         "remedy": advice.remedy,
         "page": "/settings",
+        "manual": section_of_finding("replicas.disk"),
         "at_risk": True,
         "destination": None,
     } in json.loads(capsys.readouterr().out)["findings"]

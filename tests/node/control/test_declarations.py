@@ -23,6 +23,8 @@ from node.web.call_catalog import BY_FEATURE, CALLS
 from tests.node.web.clients import bearer, served
 
 RELEASED_ROUTES = """
+GET read:proofs treasury_view
+GET read:sessions waiting
 GET read:sessions status
 GET read:sessions explain node
 GET read:sessions annotations
