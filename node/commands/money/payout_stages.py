@@ -113,7 +113,7 @@ def describe_suggestion(tron_nodes: Sequence[str]) -> Iterator[str]:
     """Yield what follows from suggesting these TRON nodes, if any."""
     if tron_nodes:
         yield f"Members that configure no TRON nodes will read their pay from {' and '.join(tron_nodes)}."
-        yield "Signers still need their own. Every member needs a release later than 0.6.0 to read this suggestion."
+        yield "Signers still need their own. Every member needs release 0.7.0 or later to read this suggestion."
 
 
 def announce_stages(terms: NetworkTerms, known: int, console: Console) -> None:
@@ -138,7 +138,7 @@ def _define_suggest_nodes(parser: CommandParser) -> None:
         logged(suggest_nodes),
         "Only the network's author can do this. A member without tron.nodes then asks these nodes, through Tor, for "
         "`earnings`, `wallet` and `withdraw`, but never to prepare, attest or sign payments. The command writes a new "
-        "revision of the network file, which needs a release later than 0.6.0.",
+        "revision of the network file, which needs release 0.7.0 or later.",
         examples=["lucid-node payout suggest-nodes https://tron.example.org https://tron.example.net"],
     )
     parser.add_argument("nodes", metavar="URL", nargs="*", help="up to four entries as in tron.nodes, without API keys")

@@ -125,7 +125,7 @@ async def test_author_suggests_nodes_and_withdraws_them(homes, tmp_path: Path) -
     for wrong in ((), (PUBLIC,), (LOCAL, LOCAL), (LOCAL, "--withdraw"), [f"{LOCAL}/{at}" for at in range(5)]):
         assert (await typed(author, *suggest, *wrong))[0] == USAGE
 
-    assert "later than 0.6.0" in (await typed(author, *suggest, LOCAL))[1]
+    assert "0.7.0 or later" in (await typed(author, *suggest, LOCAL))[1]
     code, said = await typed(member, "network", "update", files[0])
     assert (code, LOCAL in said, suggested_nodes(joined_network(member))) == (0, True, (LOCAL,))
     terms = joined_network(author)
