@@ -1,6 +1,7 @@
 """New, returning and repaired nodes fetch a checkpoint from real daemons, and refuse one of another history."""
 
 import json
+import random
 import shutil
 import signal
 import tempfile
@@ -125,11 +126,11 @@ async def test_conflicting_histories_stop_a_node_until_an_invitation_decides(net
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", ["38064ca7", "b153a452"], ids=["0.4.0", "0.5.0"])
+@pytest.mark.parametrize("commit", ["38064ca7", "b153a452", "5c5cfbeb"], ids=["0.4.0", "0.5.0", "0.6.0"])
 async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_finalises(network, commit):
     released = check_out_program(commit, network.folder / "release")
     homes = Homes(network.folder, programs=dict.fromkeys((0, 1, 3), released), patience_s=600)
-    file = str(network.folder / "file")
+    file, recording = str(network.folder / "file"), random.Random(1).randbytes(300_000)
 
     async def run(number, *words):
         if number not in homes.programs:
@@ -143,7 +144,7 @@ async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_
 
     async def export_final_recording(number):
         source, bundle = network.folder / "input", f"{network.folder}/{number}.tar"
-        source.write_bytes(bytes(10_000))
+        source.write_bytes(recording)
         await run(number, "record", "--input", str(source))
 
         async def is_final():
@@ -153,6 +154,15 @@ async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_
         await awaited("final anchor", is_final, 600)
         await run(number, "export", "last", "--anchored", "--out", bundle)
         return bundle
+
+    async def restore_from(holder, number):
+        replicas = Home(homes.path(holder)).replicas
+        await awaited("replica", lambda: any(f.stat().st_size > len(recording) for f in replicas.rglob("*.replica")))
+        shutil.rmtree(Home(homes.path(number)).chunks)
+        await run(number, "restore", "--all")
+        restored = network.folder / f"restored{number}"
+        await run(number, "extract", "last", "--out", str(restored))
+        assert restored.read_bytes() == recording
 
     for number in range(4):
         await run(number, "init", "--insecure-plaintext-keys", "--quota-gb", "1")
@@ -184,6 +194,8 @@ async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_
             of_release, of_checkout = [await export_final_recording(number) for number in (0, 2)]
             finality = (await homes.until(2, bool))[-1]["chain"]["finality"]
             assert (finality["rules"], finality["quorum"]) == (3, 2)
+            await restore_from(0, 2)
+            await restore_from(2, 0)
     for auditor, bundle in ((1, of_checkout), (4, of_release)):  # neither has the blocks with the anchor
         verdict = await run(auditor, "verify", bundle, "--network", file)
         assert (verdict["valid"], verdict["anchored"]) == (True, "final")
