@@ -1,5 +1,6 @@
 """The checks with which `doctor` diagnoses the machine, the data directory and the daemon."""
 
+import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
@@ -38,9 +39,17 @@ from node.volunteering.explanations import describe_refusals, describe_stalled_r
 def run_checks(home: Home, checks: Mapping[str, Check]) -> list[tuple[str, list[Finding]]]:
     """Run the checks and return the findings of each.
 
-    A check that needs a damaged file repeats its finding, so that it does not appear to have passed.
+    A check that needs a damaged file repeats its finding, so that it does not appear to have passed. Without a data
+    directory, which a check of its own reports, no file is damaged and no disk is failing.
     """
-    return [(name, list(dict.fromkeys(_run_check(check, home)))) for name, check in checks.items()]
+    has_files = os.path.isdir(home.path)
+    diagnosis = []
+    for name, check in checks.items():
+        findings = list(dict.fromkeys(_run_check(check, home)))
+        if not has_files and check is not at_home.folder:
+            findings = [finding for finding in findings if not finding.code.startswith("file.")]
+        diagnosis.append((name, findings))
+    return diagnosis
 
 
 def _run_check(check: Check, home: Home) -> Iterator[Finding]:

@@ -98,6 +98,16 @@ def test_healthy_data_directory_passes_and_invalid_settings_fail(joined: Path, t
     assert {"home.invalid"} == {one["code"] for one in result["findings"] if one["check"] == "home and settings"}
 
 
+@pytest.mark.parametrize("is_file", [False, True])
+def test_data_directory_that_does_not_exist_is_no_failing_disk(tmp_path: Path, is_file: bool) -> None:
+    if is_file:
+        (tmp_path / "none").touch()
+    diagnosis = examination.run_checks(Home(tmp_path / "none"), examination.machine_checks())
+    found = {one.code for _, findings in diagnosis for one in findings}
+    assert "home.invalid" in found
+    assert found.isdisjoint({"file.unreadable", "file.damaged", "disk.failing"})
+
+
 def test_warnings_alone_exit_0(joined: Path, typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(doctor, "_checks", lambda *_: {"key vault": at_home.vault, "tor": lambda _home: iter(())})
     code, result, _ = typed("doctor")
