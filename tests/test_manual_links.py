@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+import webbrowser
 from html import unescape
 from pathlib import Path
 from zipfile import ZipFile
@@ -14,12 +15,14 @@ import pytest
 from fastapi.routing import iter_route_contexts
 
 from node.alerts.advice import ADVICE
+from node.alerts.rules import RULES
 from node.cli import main, parser
 from node.files.failures import report_failure
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.manual import location
 from node.manual.sections import COMMANDS, FINDINGS, PAGES, section_of_command, section_of_finding, section_of_page
+from node.manual.topics import topic_url
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.updates.build import own_wheel
 from node.wallet.new_home import create_home
@@ -92,6 +95,15 @@ async def test_checkout_shows_the_markdown_until_the_manual_is_built(tmp_path, m
     assert not (tmp_path / "none").exists()
 
 
+def test_alert_opens_its_section_and_other_words_a_search(tmp_path, monkeypatch):
+    (tmp_path / "index.html").touch()
+    monkeypatch.setattr(location, "BUILT", (tmp_path,))
+    assert topic_url("DiskFull") == topic_url("disk.full") == location.file_url(section_of_finding("disk.full"))
+    assert [rule.alert for rule in RULES if rule.codes and "search.html" in topic_url(rule.alert)] == []
+    assert topic_url("upgrade") == f"{tmp_path.as_uri()}/search.html?q=upgrade"
+    assert topic_url("") == f"{tmp_path.as_uri()}/docs/README.html"
+
+
 def test_only_a_wheel_needs_sphinx(monkeypatch):
     monkeypatch.chdir(ROOT)
     assert "sphinx" in " ".join(backend.get_requires_for_build_wheel())
@@ -157,3 +169,32 @@ async def test_user_follows_a_warning_to_its_section_and_finds_a_lost_disk_by_se
             await tab.says("Search finished")
             assert "Recover from a lost disk" in " ".join(await awaited("results", first_results))
     nursery.cancel_scope.cancel()
+
+
+@pytest.mark.system
+async def test_topics_reach_their_sections_although_the_desktop_passes_on_only_a_file_name(tmp_path, monkeypatch):
+    build_manual()
+    opened = []
+    monkeypatch.setenv("DISPLAY", ":0")
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    monkeypatch.setattr(webbrowser, "open", lambda url: not opened.append(re.split("[#?]", url)[0]))
+    async with browser("chromium") as tab:
+
+        async def show(topic, text):
+            assert main(["open", "--manual", *topic.split()]) == 0
+            await tab.show(opened.pop())
+            await tab.says(text)
+
+        await show("drill.due", "On this page")
+        assert await tab.run("return location.hash") == "#export-and-test"
+        for words, heading in {
+            "forgot password": "I forgot my passphrase",
+            "hacked": "I was hacked",
+            "cant connect": "My guest can't connect",
+            "computer died": "My computer died",
+            "black screen": "The screen is black",
+            "port in use": "its port is in use",
+            "uninstall": "Uninstall or remove Lucid",
+        }.items():
+            await show(words, heading)
+            assert heading in await tab.run("return document.querySelector('#sections').innerText")

@@ -27,8 +27,8 @@ from node.jobs.calls import START_JOB
 from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
 from node.jobs.start_at_login import unattended_passphrase
-from node.manual.location import built_manual, file_url
-from node.manual.sections import START, section_of_command, section_of_finding
+from node.manual.location import built_manual
+from node.manual.topics import topic_url
 from node.sessions.recording.request import FROM_ADMISSION
 from node.text.console import Console
 from node.wallet.keyring import is_remembered
@@ -86,14 +86,9 @@ def open_web_ui(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _open_manual(topic: str, console: Console, *, has_browser: bool) -> int:
-    """Show the manual's section for a command or a finding. It needs no daemon, keys or data directory."""
-    section = section_of_command(topic) or section_of_finding(topic) if topic else START
-    if section is None:
-        console.warn(f"{topic!r} is neither a command nor a finding: use the search on the manual's first page")
-    url = file_url(section or START)
-    is_opened = False
-    with suppress(webbrowser.Error):
-        is_opened = has_browser and webbrowser.open(url)
+    """Show the manual at a topic. It needs no daemon, keys or data directory."""
+    url = topic_url(topic)
+    is_opened = has_browser and _go_to(url, console)  # xdg-open drops the anchor and the query of a file's address
     console.say(f"{'Opened' if is_opened else 'Open this in a browser:'} {url}")
     if built_manual() is None:
         console.say(
@@ -170,15 +165,19 @@ def _start_if_unlocked(args: argparse.Namespace, home: Home, daemon: BackgroundD
     return True
 
 
-def _show_link(console: Console, link: str, *, has_browser: bool) -> None:
-    """Open a one-time link in the browser, or else print it."""
-    quoted = html.escape(link)
-    head = f'<meta http-equiv="refresh" content="0; url={quoted}">'
+def _go_to(url: str, console: Console) -> bool:
+    """Show an address in the browser, through a page that redirects to it. Return whether that worked."""
+    quoted = html.escape(url)
     try:
-        is_opened = has_browser and _browse(head, f'<a href="{quoted}">Open Lucid</a>')
+        return _browse(f'<meta http-equiv="refresh" content="0; url={quoted}">', f'<a href="{quoted}">Open Lucid</a>')
     except CommandError as error:
         console.warn(str(error))
-        is_opened = False
+        return False
+
+
+def _show_link(console: Console, link: str, *, has_browser: bool) -> None:
+    """Open a one-time link in the browser, or else print it."""
+    is_opened = has_browser and _go_to(link, console)
     if is_opened:
         console.say("Continue in your browser. If it shows nothing, run `lucid-node open --no-browser`.")
     else:
@@ -267,7 +266,7 @@ def define_open(parser: CommandParser) -> None:
         "--manual",
         metavar="TOPIC",
         nargs="*",
-        help="only show the manual, at the section for a command or a code of `doctor`; it needs no node or network",
+        help="only show the manual: the section for a command, an alert or a code of `doctor`, or else a search",
     )
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument(
