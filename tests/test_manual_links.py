@@ -17,12 +17,12 @@ from fastapi.routing import iter_route_contexts
 from node.alerts.advice import ADVICE
 from node.alerts.rules import RULES
 from node.cli import main, parser
+from node.commands.getting_started.manual_topics import topic_url
 from node.files.failures import report_failure
 from node.home.data_directory import Home
 from node.home.settings import Config
 from node.manual import location
 from node.manual.sections import COMMANDS, FINDINGS, PAGES, section_of_command, section_of_finding, section_of_page
-from node.manual.topics import topic_url
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.updates.build import own_wheel
 from node.wallet.new_home import create_home

@@ -18,6 +18,7 @@ from typing import Final
 import trio
 
 from node.appliance.desktop_entry import install_entry, remove_entry
+from node.commands.getting_started.manual_topics import topic_url
 from node.commands.options import CommandParser, SingleValue, logged
 from node.control.client import answers, stop_daemon
 from node.exits import DONE, CommandError, UnavailableError, reason
@@ -28,7 +29,6 @@ from node.jobs.directory import current_jobs
 from node.jobs.options import SHARE
 from node.jobs.start_at_login import unattended_passphrase
 from node.manual.location import built_manual
-from node.manual.topics import topic_url
 from node.sessions.recording.request import FROM_ADMISSION
 from node.text.console import Console
 from node.wallet.keyring import is_remembered
