@@ -129,7 +129,7 @@ STEPS: Final[dict[str, Callable[[Owner], Awaitable[None]]]] = {
 
 async def recommended_steps(owner: Owner) -> set[str]:
     """Return the targets of the links on Home and Export, and of the settings that the guide names."""
-    on_home = {*(await owner.links()).values()}
+    on_home = {path for path in (await owner.links()).values() if not path.startswith("/manual/")}
     sessions = {path for path in on_home if path.startswith("/sessions/")}
     await owner.open(f"{min(sessions)}/export")
     on_export = {*(await owner.links("#undated a")).values()}
