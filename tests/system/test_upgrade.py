@@ -82,8 +82,8 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
     first = network / "devnet.network"
     _, terms = load(first)
     stopped = int(1000 * (network / "0" / "log").stat().st_mtime)
-    era = calendar_of(terms).era(stopped) + 3
-    away_s = int(time.time()) - era_start(terms, era - 1) // 1000  # resume one era before the upgrade
+    era = calendar_of(terms).era(stopped) + 4
+    away_s = int(time.time()) - era_start(terms, era - 2) // 1000  # resume two eras before the upgrade
     (folder / "sitecustomize.py").write_text(CLOCK_SHIFT.format(away_s=away_s))
     monkeypatch.setenv("PYTHONPATH", str(folder))
     released = unpack_program(folder / "release", folder)
@@ -101,7 +101,8 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
     async with AsyncExitStack() as until:
         running = [await until.enter_async_context(homes.daemon(number)) for number in range(3)]
         await homes.met(range(3))
-        await homes.until(1, lambda status: status["directory"] == 3)
+        # Without a recent block the member may have missed an upgrade, so it does not advise one.
+        await homes.until(1, lambda status: status["directory"] == 3 and "no_blocks_since" not in finality(status))
         ids = [(await homes.until(number, bool))[-1]["node"] for number in range(3)]
         assert "finality.founder" in await findings(member)
         await typed(founder, "network", "upgrade", "--yes", "--era", str(era), "--out", upgraded)
