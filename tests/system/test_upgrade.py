@@ -12,6 +12,7 @@ import trio
 
 from node.exits import NO, UNAVAILABLE, USAGE
 from node.home.data_directory import Home
+from node.joining.revisions import stored_chain
 from node.network_spec.membership import load
 from node.network_spec.network_file import seal_terms, write_file
 from node.network_spec.timeline import calendar_of, era_start
@@ -19,7 +20,7 @@ from node.wallet.vault import open_vault
 from tests.released.archives import CLOCK_SHIFT, check_out_program, unpack_data, unpack_program
 from tests.reservations import free_port
 from tests.system.homes import TOGETHER_S, Homes, Reply, typed
-from tests.system.waiting import within
+from tests.system.waiting import awaited, within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
@@ -142,6 +143,11 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
             assert (verdict["valid"], verdict["anchored"]) == (True, "final"), (bundle, file)
 
 
+def has_voter_proof(home: Path) -> bool:
+    with stored_chain(Home(home)) as chain:
+        return chain.voter_proof() is not None
+
+
 async def run_release(program: list[str], home: Path, *words: str, expected: int = 0) -> str:
     """Run a command of an earlier release, check its exit code, and return all that it printed."""
     command = [*program, "--home", str(home), *words]
@@ -185,6 +191,8 @@ async def test_club_with_release_0_3_0_upgrades(folder: Path, has_founder: bool)
         await homes.met(range(3))
         await stop(0)
         await finalise(2)  # this takes the votes of both releases
+        # `status` shows a network's first final checkpoint a moment before its proof is on disk.
+        await awaited("proof of the voters", lambda: has_voter_proof(carol))
         era = (await homes.until(1, bool))[-1]["hour"] // 3 + 3
         propose = ("network", "upgrade", "--yes", "--era", str(era), "--out")
         if has_founder:
