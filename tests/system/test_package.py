@@ -233,7 +233,12 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
         out = files / "home/out"
         await guest.shell("window=old; echo saved >letter", out)
 
+        crash = server.path(f"{HOME}/crash.txt")
+        assert not crash.exists()
         await install(package)
+        if crash.exists():  # the old release runs until the new one is configured, and may load one of its modules
+            assert re.search(r"^(Import|ModuleNotFound)Error: ", crash.read_text(), re.MULTILINE)
+            crash.unlink()
         await guest.is_told("shutting down or restarting")
         after = await node_status(lambda status: status["peers"])
         assert (after["release"], after["node"]) == (version_of(ROOT), before["node"])
