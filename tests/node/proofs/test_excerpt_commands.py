@@ -19,7 +19,6 @@ from node.sessions.local import LocalSessions
 from pipeline.proofs.archive import entries
 from pipeline.proofs.timestamps import MANIFEST
 from pipeline.stream import Stream
-from tests.node.proofs import long_recordings
 from tests.node.proofs.long_recordings import markers, record_desktop
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.sessions import archived
@@ -194,15 +193,12 @@ def test_recording_without_cut_points_needs_consent(home, typed, monkeypatch):
 @pytest.mark.long
 def test_recording_of_release_0_4_0_gives_an_excerpt_that_it_refuses(home, typed, tmp_path):
     old = check_out_program("38064ca7", tmp_path / "old")
-    helper = Path(long_recordings.__file__)
-    old_tests = subprocess.check_output(["git", "archive", "38064ca7", "tests", "netsim"], cwd=helper.parents[3])
+    git = ["git", "-C", str(Path(__file__).parents[3])]
+    old_tests = subprocess.check_output([*git, "archive", "38064ca7", "tests", "netsim"])
     subprocess.run(["tar", "-x"], input=old_tests, cwd="old", check=True)
-    program = f"{helper.read_text()}\nrecord_desktop(home=Home(Path('home')), chunk_s=110, cut_points=False)"
-    for now, then in (
-        ("node.text.console", "node.console"),
-        ("tests.node.sessions.stored_sessions", "tests.node.sessions.test_records"),
-    ):
-        program = program.replace(now, then)
+    # The helper of 0.5.0 imports only what 0.4.0 has.
+    helper = subprocess.check_output([*git, "show", "b153a452:tests/node/proofs/long_recordings.py"], text=True)
+    program = f"{helper}\nrecord_desktop(home=Home(Path('home')), chunk_s=110, cut_points=False)"
     subprocess.run([*old[:-2], "-c", program], check=True)
     plan = typed(*EXPORT, "--include", "0:50-2:20", "--out", "part.tar", "--yes")[1]["excerpt"]
     assert plan["limits"] == ["unsalted", "edges", "unproved", "no_trail"]
