@@ -3,6 +3,7 @@
 import subprocess
 import sys
 import tarfile
+from importlib.metadata import distribution
 from pathlib import Path
 from typing import Final
 
@@ -50,6 +51,14 @@ def check_out_program(release: str, folder: Path, *more_packages: str) -> list[s
     archive = subprocess.check_output(["git", "archive", release, *packages], cwd=_HERE.parent.parent)
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
     return _command(folder)
+
+
+def declare_version(folder: Path, release: str) -> None:
+    """Let an extracted release report its own version, instead of the one that is installed in this environment."""
+    installed = distribution("lucid-node")
+    metadata = installed.read_text("METADATA").replace(f"Version: {installed.version}\n", f"Version: {release}\n", 1)
+    (about := folder / f"lucid_node-{release}.dist-info").mkdir()
+    (about / "METADATA").write_text(metadata)
 
 
 def _command(*paths: Path) -> list[str]:

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node.exits import NO
-from tests.released.archives import check_out_program
+from tests.released.archives import check_out_program, declare_version
 from tests.system.devnets import TIMING, printed
 from tests.system.homes import Homes, poll_until, typed
 from tests.system.waiting import within
@@ -36,6 +36,7 @@ async def followed(home: Path) -> list[dict]:
 async def test_absent_member_is_explained(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="in") as name:
         homes = Homes(Path(name), programs={1: check_out_program("5c5cfbeb", tmp_path / "release")}, rules=3)
+        declare_version(tmp_path / "release", "0.6.0")
         homes.make(range(2), *TIMING, "era_hours=6")
         home = homes.path(0)
         async with homes.daemon(0):
