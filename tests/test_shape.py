@@ -490,9 +490,6 @@ def test_each_rule_for_files_fires(path: str, text: str, complaint: str) -> None
 def test_no_module_imports_a_test_module() -> None:
     sources = {path.relative_to(ROOT).as_posix(): path.read_text() for path in sorted((ROOT / "tests").rglob("*.py"))}
     suspects = {path: text for path, text in (sources | modules()).items() if re.search(r"(?<!def )\btest_", text)}
-    # This module of 0.4.0 is imported in that release's checkout. Its name is split, so that this file passes.
-    excerpts, of_release = "tests/node/proofs/test_excerpt_commands.py", "tests.node.sessions.test" + "_records"
-    suspects[excerpts] = suspects[excerpts].replace(of_release, "")
     wrong = [complaint for path, text in suspects.items() for complaint in imported_test_modules(path, text)]
     assert not wrong, "\n".join(wrong)
 
