@@ -11,6 +11,7 @@ from tests.system.links import unused_home, watch
 from tests.system.network_cuts import cut_scenario, run_beside_daemons
 from tests.system.programs import program
 from tests.system.publication import published
+from tests.system.waiting import awaited
 from tests.websocket_client import websocket
 
 
@@ -41,6 +42,7 @@ async def _visit(machine, tor):
             url = (await connect.until("The desktop is at ")).split()[-1]
             async with websocket(f"{url.replace('http', 'ws', 1)}desk") as page:
                 await watch(page, b"F")
+                await awaited("signed video", lambda: visit.stat().st_size)  # it follows the first frame
                 await page.send_message(b'O["device"]')
                 machine.unfinished = {"user/visit.mp4"}
                 await run_beside_daemons(machine, WITH_GUEST, {})
