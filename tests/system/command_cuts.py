@@ -14,6 +14,7 @@ import sys
 import tempfile
 import traceback
 from contextlib import chdir, contextmanager, nullcontext, suppress
+from functools import partial
 from hashlib import file_digest
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from pipeline.programs import python_command
 from tests.system.cut_commands import SCRIPTS
 from tests.system.cut_stand_ins import STAND_INS
 from tests.system.power_cuts import SYNCS, LoopDisk, run, short_directory, without_syncs
+from tests.system.waiting import wait_blocking
 
 REBUILT = re.compile(
     r"(^|/)(lock\.mdb|owner|\.reserve|[^/]*\.lock|lock|log|revision|\.cache/.*|cached-[^/]*"
@@ -212,7 +214,12 @@ class Machine:
                 subprocess.run(["sh", "-ec", line[2:].format_map(known)], cwd=self.user, check=True, stdout=sys.stderr)
                 continue
             home, *words = shlex.split(line.format_map(known))
-            known["last"] = known[f"{home}_{words[0]}"] = self.run(self.data / home, words, **options)
+            command = partial(self.run, self.data / home, words, **options)
+            if words[:2] == ["checkpoint", "save"]:  # it says to try again while the newest checkpoint is not final
+                result = wait_blocking("final checkpoint", command, not_ready=(subprocess.CalledProcessError,))
+            else:
+                result = command()
+            known["last"] = known[f"{home}_{words[0]}"] = result
             if not options.get("has_daemons"):
                 self.boot_each_cut()
 
