@@ -7,12 +7,9 @@ import { commitComposition } from "./keyboard.ts"
 import { onMouse } from "./mouse.ts"
 import { onTouch } from "./touch.ts"
 
-let capturedId = 0
-
 function onPointer(event: PointerEvent): void {
   if (event.type === "pointerdown") {
-    capturedId = event.pointerId
-    canvas.setPointerCapture(capturedId)
+    canvas.setPointerCapture(event.pointerId)
     finishPaste()
     commitComposition()
   }
@@ -23,9 +20,16 @@ function onPointer(event: PointerEvent): void {
   else onMouse(event)
 }
 
+/**
+ * Firefox misses the release of a button in a minimised window, and would give the canvas the next click anywhere.
+ * A capture can only be released while its pointer is in the window, so this waits for the pointer's return.
+ */
+function endStaleCapture({ buttons, pointerId }: PointerEvent): void {
+  if (!buttons && canvas.hasPointerCapture(pointerId)) canvas.releasePointerCapture(pointerId)
+}
+
 export function setUpPointer(): void {
   for (const type of ["pointerdown", "pointermove", "pointerup", "pointercancel"] as const)
     canvas.addEventListener(type, onPointer)
-  // Firefox misses the release of a button in a minimised window, and would give the canvas the next click anywhere.
-  addEventListener("blur", () => canvas.hasPointerCapture(capturedId) && canvas.releasePointerCapture(capturedId))
+  for (const type of ["pointerover", "pointermove"] as const) addEventListener(type, endStaleCapture)
 }
