@@ -92,6 +92,8 @@ _FIREFOX_OFFLINE: Final = {
     "network.connectivity-service.enabled": False,
     "datareporting.policy.dataSubmissionEnabled": False,
 }
+_FIREFOX_CAPABILITIES: Final = {"alwaysMatch": {"unhandledPromptBehavior": {"default": "ignore"}}}
+"""Leaves a page's questions open, as for a user. By default, Firefox 153 answers them itself and leaves the page."""
 _FIREFOX_CACHES: Final = Path(__file__).parents[1] / ".run" / "firefox"
 _FIREFOX_LEAN: Final = {
     # Features of the browser that no page can observe, and that cost CPU time at every start.
@@ -431,7 +433,7 @@ class Firefox(Browser):
             if self._log and said.get("method") == "log.entryAdded":
                 self._log.write("{level}: {text}\n".format_map(said["params"]).encode(errors="replace"))
         if "error" in said:
-            raise RuntimeError(f"{method}: {said['message']}")
+            raise RuntimeError(f"{method}: {said['error']}: {said['message']}")
         return said["result"]
 
 
@@ -536,7 +538,7 @@ async def _firefox_session(
         port = json.loads(path.read_text())["ws_port"]
         async with (
             websocket(f"ws://127.0.0.1:{port}/session", outlasts_cancellation=True) as way,
-            running.session(made := Firefox(way), {}),
+            running.session(made := Firefox(way), _FIREFOX_CAPABILITIES),
         ):
             yield made
         if exits_by_itself:
