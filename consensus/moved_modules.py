@@ -240,7 +240,7 @@ node.sharing.host -> node.sharing.host: command_log=host_commands
 node.sharing.host -> node.virtual_desktops: resizing virtual_desktop=desktop
 node.sharing.indicator -> node.virtual_desktops: canvas
 node.sharing.links -> node.sharing.links: link_files=gateway
-node.sharing.sandbox -> node.virtual_desktops.sandbox: abstract_sockets bubblewrap guest_folders system_files=bubblewrap
+node.sharing.sandbox -> node.virtual_desktops.sandbox: abstract_sockets bubblewrap guest_folders system_files
 node.sharing.workspace -> node.virtual_desktops: restarts
 node.sharing.workspace -> node.virtual_desktops.workspace: root_window session_script
 node.store -> node.store: damage=integrity moving=migrate patience=disk_full successor=compaction

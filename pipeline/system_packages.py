@@ -64,6 +64,11 @@ def install_command(names: str) -> str:
     return f"apt-get install {names}"
 
 
+def missing_packages(names: str) -> str:
+    """Return those of some listed packages that are missing. Both are Debian names separated by spaces."""
+    return " ".join(name for name in names.split() if _find(name).is_missing())
+
+
 def not_installed(what: str, names: str) -> str:
     """Return the message for a missing program or library, with the command that installs it."""
     return f"{what} is not installed: {install_command(names)}"

@@ -38,7 +38,9 @@ ROOT = Path(__file__).resolve().parent.parent
 PYTHON = sys.executable
 """Read once, because a test may put a stand-in there."""
 PACKAGES = ("consensus", "pipeline", "node", "netsim")
-NEVER_FORKED = ("node.virtual_desktops.sandbox.abstract_sockets", "node.virtual_desktops.processes")
+NEVER_FORKED = (
+    *(f"node.virtual_desktops.{name}" for name in ("sandbox.entry", "sandbox.abstract_sockets", "processes")),
+)
 """A sandbox must hold nothing of another program, and a desktop's supervisor would wait for the extra child."""
 STAND_INS = ("tests.system.liar",)
 """The tests' own programs that are forked too. They may alter classes, but not what other modules import by name."""

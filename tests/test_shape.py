@@ -268,8 +268,8 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
             if not path.startswith("node/store/"):
                 yield "names a file of LMDB's: ask node/store"
         case ast.Attribute(attr="flock" | "lockf") | ast.alias(name="flock" | "lockf"):
-            # The lock of the X server is only a sign for systemd-tmpfiles.
-            if path not in {"node/files/file_lock.py", "node/virtual_desktops/x_server.py"}:
+            # The lock of a desktop's directory is only a sign for systemd-tmpfiles.
+            if path not in {"node/files/file_lock.py", "node/virtual_desktops/locked_directory.py"}:
                 yield "locks a file itself: use node/files/file_lock.py"
         case ast.BinOp(left=ast.Call(func=ast.Attribute(value=ast.Name(id="time"), attr="time" | "time_ns"))):
             if path != "pipeline/clock.py" and isinstance(item.op, ast.Mult | ast.Div | ast.FloorDiv):

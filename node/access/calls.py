@@ -27,6 +27,8 @@ class ListenerState(TypedDict):
     """Those of `visits` that the owner has yet to admit."""
     failing: NotRequired[list[str]]
     """Those of `desktops` whose command has failed, and waits for its next attempt."""
+    unprotected: NotRequired[list[str]]
+    """Those of `desktops` that are still in the sandbox of 0.7.0 or earlier."""
     transfers: NotRequired[str]
     """The listener's `~/Transfers`. A command may run with another HOME."""
 

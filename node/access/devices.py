@@ -24,6 +24,7 @@ from node.sharing.links.link import DeviceLink
 from node.text.console import shell_word
 from node.text.value_parsers import line
 from node.tor.onion import SUFFIX, onion_of
+from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from pipeline import durable
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import Right
@@ -77,6 +78,8 @@ class DeviceDesktop:
     """The fixed XKB layout of that application's desktop. By default, any character can be typed."""
     storage_bytes: Annotated[int | None, Added()] = None
     """How much the sandbox may store, or None for the default limit."""
+    network: Annotated[str, Added()] = DesktopNetwork.HOST.value
+    """The value of the sandbox's DesktopNetwork."""
 
     @property
     def has_sandbox(self) -> bool:
@@ -239,6 +242,7 @@ def change_refusal(signed_in: AccessDevice, current: AccessDevice) -> str:
         or (signed_in.is_owner and not current.is_owner)
         or (current.needs_admission and not signed_in.needs_admission)
         or current.desktop.application != signed_in.desktop.application
+        or DesktopNetwork(current.desktop.network).is_narrower_than(DesktopNetwork(signed_in.desktop.network))
     )
     return "the machine's owner has changed what this device may do: sign in again" if is_restricted else ""
 

@@ -1,24 +1,41 @@
 """What the absent owner learns about unattended access: entries in the administrative log, and alerts."""
 
 from collections.abc import Callable
+from contextlib import suppress
 
 import trio
 
 from consensus.signing import KeyPair
-from node.access.devices import AccessDevice, Factor
+from node.access.devices import AccessDevice, Factor, load_record
 from node.admin_log.details import loggable
 from node.admin_log.entries import FAILED, REFUSED, SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
 from node.alerts import Alert, Severity, queue_alert
+from node.exits import CommandError
 from node.home.data_directory import Home
 from node.runtime.log import EventLog
-from node.text.console import format_count
+from node.text.console import format_count, shell_word
 
 
 def unlocked_alert(device: AccessDevice) -> Alert:
     """Return the alert about a desktop that a visit has left unlocked."""
     message = f"the desktop could not be locked again after the visit of “{device.name}”: lock it yourself"
     return Alert("DesktopUnlocked", message, Severity.CRITICAL)
+
+
+def unprotected_warning(name: str) -> str:
+    """Return what the owner must know about a device's desktop that is still in the sandbox of 0.7.0 or earlier."""
+    return (
+        f"the desktop of “{name}” was started by an earlier version, whose sandbox can show your screen and your "
+        f"secrets: protect it with `lucid-node access restart {shell_word(name)}`, which closes its programs"
+    )
+
+
+def alert_unprotected(home: Home, device_id: str) -> None:
+    """Send that warning as an alert. Blocks."""
+    with suppress(CommandError, OSError):  # the listener reports a damaged device list
+        if (record := load_record(home)) and (device := record.get(device_id)):
+            queue_alert(home, Alert("DesktopUnprotected", unprotected_warning(device.name)))
 
 
 class AccessReports:

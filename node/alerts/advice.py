@@ -634,8 +634,8 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "Turn off automatic suspend, or run `sudo systemctl mask sleep.target suspend.target`.",
         ),
         "access.display_exposed": Advice(
-            "Programs on a guest's virtual desktop can reach your own screen.",
-            "Use Linux 6.12 or later with Landlock, or install `slirp4netns`.",
+            "Programs on a guest's virtual desktop can reach your own screen, because an earlier version started it.",
+            "Restart that desktop with `lucid-node access restart NAME`.",
         ),
         "access.outdated": Advice("The service for unattended access is from an older version.", _INSTALL_ACCESS),
         "access.unreported": Advice(

@@ -177,6 +177,8 @@ def display_units(python: Path, home: Path, recorder: str) -> dict[str, str]:
         "StandardOutput=journal",
         "KillMode=mixed",
         "LimitCORE=0",
+        "# The programs of a sandbox get a cgroup with their budget.",
+        "Delegate=memory pids",
     ]
     return {
         "lucid-display.socket": _socket_unit("Virtual desktops of Lucid", DISPLAY_SOCKET, recorder),

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar, overload
 
 from node.control.declaration import DaemonCall
-from node.exits import CommandError, NotFoundError, UnavailableError, error_from_json
+from node.exits import CheckFailedError, CommandError, NotFoundError, UnavailableError, error_from_json
 from node.files.file_lock import is_in_use
 from node.home.data_directory import Home
 from node.text.console import shell_word
@@ -32,6 +32,7 @@ PATH_BYTES_MAX: Final = 107
 """The maximum length of a Unix socket path on Linux."""
 
 
+FROM_GUEST: Final = "a program on a fresh desktop cannot control Lucid: run this command outside the shared desktop"
 PATIENCE_S: Final = 10.0
 """The time after which a silent daemon counts as busy or frozen: half for the request, half for the probe. A healthy
 daemon responds within milliseconds; the margin is for busy machines.
@@ -102,6 +103,8 @@ def connect(home: Path, patience_s: float | None = None) -> socket.socket:
         raise NoDaemonError(f"no daemon is running for {home}: {start_hint(Home(home))}") from None
     except PermissionError as error:
         sock.close()
+        if os.access(Home(home).control, os.W_OK):  # so a sandbox has refused it
+            raise CheckFailedError(FROM_GUEST) from error
         raise UnavailableError(
             f"{Home(home).control} belongs to another user: run this command as that user"
         ) from error

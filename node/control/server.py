@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import trio
 
-from node.control.client import DaemonStartingError, short_socket_path
+from node.control.client import FROM_GUEST, DaemonStartingError, short_socket_path
 from node.control.declaration import DaemonCall
 from node.control.guest_processes import is_guest_process
 from node.control.schema import check_arguments
@@ -31,7 +31,6 @@ REQUEST_BYTES_MAX: Final = 64 << 20
 READ_BYTES: Final = 1 << 16
 CONNECTIONS_MAX: Final = 64
 STARTING: Final = "the node is starting and has not connected to its network yet: see its log for progress"
-FROM_GUEST: Final = "a program on a fresh desktop cannot control Lucid: run this command outside the shared desktop"
 REQUEST_S: Final = 10
 """The timeout for reading a request. Lucid's clients send it immediately."""
 

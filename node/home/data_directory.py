@@ -6,9 +6,10 @@ Only this module knows the paths inside a data directory.
 import os
 import re
 from argparse import ArgumentTypeError
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, cast
@@ -485,7 +486,7 @@ def downloads() -> Path:
     """Return the user's download directory from the XDG user directories, or else ~/Downloads."""
     own = _user_home()
     with suppress(OSError, ValueError):
-        dirs = _user_config() / "user-dirs.dirs"
+        dirs = user_config() / "user-dirs.dirs"
         if match := re.search(r'(?m)^\s*XDG_DOWNLOAD_DIR="(\$HOME)?(/[^"]*)"', os.fsdecode(dirs.read_bytes())):
             return Path(f"{own if match[1] else ''}{match[2]}")
     return own / "Downloads"
@@ -500,8 +501,19 @@ def user_transfers() -> Path:
     return _user_home() / "Transfers"
 
 
-def _user_config() -> Path:
+def user_config() -> Path:
+    """Return the directory of the user's settings (XDG_CONFIG_HOME)."""
     return Path(os.environ.get("XDG_CONFIG_HOME") or _user_home() / ".config")
+
+
+def user_cache() -> Path:
+    """Return the directory of the user's caches (XDG_CACHE_HOME)."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or _user_home() / ".cache")
+
+
+def matching_variables(patterns: Collection[str]) -> dict[str, str]:
+    """Return the environment variables whose names match shell patterns."""
+    return {name: value for name, value in os.environ.items() if any(fnmatchcase(name, each) for each in patterns)}
 
 
 def set_user_home(folder: str) -> None:
@@ -558,7 +570,7 @@ def login_lock(display_number: str) -> Path:
 
 
 def _user_runtime() -> Path:
-    folder = os.environ.get("XDG_RUNTIME_DIR") or os.environ.get("XDG_CACHE_HOME") or _user_home() / ".cache"
+    folder = os.environ.get("XDG_RUNTIME_DIR") or user_cache()
     return Path(folder).absolute() / "lucid"
 
 
@@ -611,7 +623,7 @@ def desktop_entries() -> Path:
 
 def autostart_entries() -> Path:
     """Return the directory of the desktop entries that run when the user logs in."""
-    return _user_config().absolute() / "autostart"
+    return user_config().absolute() / "autostart"
 
 
 def sound_server() -> tuple[str | None, str | None]:

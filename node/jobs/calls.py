@@ -12,7 +12,9 @@ class _FixedArguments(TypedDict):
     """The arguments of `start_job` that are not options of a command."""
 
     command: Annotated[str, "`record`, `share` or `connect`."]
-    area: NotRequired[Annotated[str, "`screen` (the default), `monitor`, `window`, or for `share` also `fresh`."]]
+    area: NotRequired[
+        Annotated[str, "`screen` (the default), `monitor`, `window`, or for `share` also `fresh` and `isolated`."]
+    ]
     area_name: NotRequired[Annotated[str, "The monitor's name or number, or the window's title."]]
     control: NotRequired[Annotated[bool, "For `share`: allow keyboard and mouse from the start."]]
     admit: NotRequired[Annotated[str, "For `share`: `ask` makes each guest wait for admission (default: `auto`)."]]

@@ -9,6 +9,7 @@ from typing import Final
 
 from node.sessions.recording.request import PICK_WINDOW, RECORD_FROM, SOUNDS
 from node.text import value_parsers
+from node.virtual_desktops.sandbox.contents import NETWORK_HELP, DesktopNetwork
 
 RECORD: Final = "record"
 SHARE: Final = "share"
@@ -102,6 +103,13 @@ JOB_OPTIONS: Final = (
         parse=str,
     ),
     JobOption(
+        "network",
+        {SHARE: f"what the new desktop's programs can connect to; {NETWORK_HELP} (default: host)"},
+        description="For a fresh desktop: the value of `--network`.",
+        choices=[network.value for network in DesktopNetwork],
+        parse=str,
+    ),
+    JobOption(
         "sound",
         dict.fromkeys(
             (RECORD, SHARE),
@@ -135,7 +143,7 @@ JOB_OPTIONS: Final = (
     ),
     JobOption(
         "audit_files",
-        {SHARE: "with --fresh or --rdp, record the programs that start and the paths of the files that they open"},
+        {SHARE: "on a new desktop, record the programs that start and the paths of the files that they open"},
         description="For a fresh desktop: record which files are opened.",
         label=_("On a fresh desktop, record which files are opened"),
     ),

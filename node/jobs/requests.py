@@ -3,7 +3,7 @@
 from argparse import ArgumentTypeError
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from node.exits import ErrorId, UnavailableError, UsageError
 from node.home.data_directory import display, is_wayland, notify_socket
@@ -16,6 +16,8 @@ from node.sharing.links.link import DeviceLink, Link
 from node.text.ordinary_text import validate_text
 from node.text.value_parsers import line
 from pipeline.proofs.rights import Right
+
+VIRTUAL_AREAS: Final = ("isolated", "fresh")
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,12 +62,13 @@ def job_request(args: Mapping[str, object]) -> RecordRequest | ShareJob | Connec
     if command == RECORD:
         return RecordRequest(**values)
     values["copy_link"] = bool(args.get("copy_link"))
-    is_fresh = area == "fresh"
+    is_fresh = area in VIRTUAL_AREAS
     if values["audit_files"] and not is_fresh:
         raise UsageError(
             "opened files can be recorded only on a fresh desktop: choose one, or turn that option off",
             ErrorId.FRESH_DESKTOP_REQUIRED,
         )
+    values["isolated"] = area == "isolated"
     policy_file = values.pop("policy")
     values["admit"] = args.get("admit", "auto")
     allow = (Right.KEYBOARD, Right.MOUSE) if args.get("control") else ()
@@ -95,17 +98,17 @@ def _area(command: str, area: str, name: str) -> dict[str, str]:
             "this node runs as a system service, which cannot see any desktop: "
             "run `lucid-node record` or `lucid-node share` in a terminal on your desktop"
         )
-    if area != "fresh" and display() is None:
+    if area not in VIRTUAL_AREAS and display() is None:
         raise UnavailableError("this node was started without a display: stop it, and start it from your desktop")
     match area:
-        case "screen" | "fresh" if name:  # ignoring the name would capture more than was meant
+        case "screen" | "fresh" | "isolated" if name:  # ignoring the name would capture more than was meant
             raise UsageError(
                 "a name is given, but not what it names: choose a monitor or a window, or remove the name",
                 ErrorId.AREA_MISSING,
             )
         case "screen":
             return {}
-        case "fresh" if command == SHARE:
+        case "fresh" | "isolated" if command == SHARE:
             return {}
         case "monitor" if not name:
             raise UsageError(
@@ -119,7 +122,9 @@ def _area(command: str, area: str, name: str) -> dict[str, str]:
         case "window":
             return {"window": name or PICK_WINDOW}
         case _:
-            raise UsageError("the argument area must be screen, monitor or window, or for sharing also fresh")
+            raise UsageError(
+                "the argument area must be screen, monitor or window, or for sharing also fresh or isolated"
+            )
 
 
 def _without_null(name: str, text: str) -> str:

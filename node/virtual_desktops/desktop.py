@@ -1,10 +1,9 @@
-"""A fresh desktop for guests: a window manager, a panel and a terminal on an empty display, in a sandbox.
+"""A fresh desktop for guests: a window manager, a panel and a terminal on an empty display.
 
-    X server ←── bubblewrap: separate PID namespace ── D-Bus ── window manager ── everything that guests start
+    X server ←── D-Bus ── window manager ── everything that guests start
 
-Programs run as the owner and can access the owner's files, but not Lucid's processes, its data directory or the
-keyring, and `sudo` does not work. Even without a sandbox, the control sockets of all data directories refuse them
-(node/control/guest_processes).
+All of them run in the desktop's enclosure (sandbox/enclosure.py), if it has one. Even without, the control sockets of
+all data directories refuse a marked session's programs (node/control/guest_processes).
 """
 
 import os
@@ -12,6 +11,7 @@ import shutil
 import subprocess
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -20,23 +20,18 @@ import trio
 from node.control.guest_processes import FRESH_DESKTOP, LIMIT_MARK
 from node.exits import UnavailableError
 from node.runtime.nursery import bare_nursery
+from node.virtual_desktops.overfull import restart_when_overfull, run_within_limit
 from node.virtual_desktops.processes import run_supervised, supervised
 from node.virtual_desktops.restarts import RunSession, keep_running
-from node.virtual_desktops.sandbox.bubblewrap import (
-    display_warning,
-    private_folders,
-    sandbox_problem,
-    wrap_command,
-    wrap_with_owners_files,
-)
-from node.virtual_desktops.sandbox.guest_folders import GuestFolders
+from node.virtual_desktops.sandbox.enclosure import Enclosure, start_failure
+from node.virtual_desktops.sandbox.storage_limit import SpareSpace
 from node.virtual_desktops.windows import ask_manager, managed_windows
 from node.virtual_desktops.workspace.root_window import paint
 from node.virtual_desktops.workspace.session_script import SESSION_SCRIPT, settings_arguments
-from node.virtual_desktops.x_server import display_variables, speaker_socket
+from node.virtual_desktops.x_server import display_variables
 from pipeline.child import Child
 from pipeline.sources.activity.audit_trace import DesktopTrace
-from pipeline.sources.x11.display import NoDisplayError, authority, open_display
+from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.viewport import XErrorTranslator
 from pipeline.system_packages import install_command
 
@@ -49,10 +44,6 @@ OF_OTHER_SESSIONS: Final = (
 NOT_TRACED: Final = (
     "The desktop's programs cannot be traced, so the audit trail misses short-lived programs and all opened files. "
     f"Tracing needs a system that allows ptrace, and these packages: {install_command('strace bubblewrap')}"
-)
-NO_SANDBOX: Final = (
-    "This desktop has no sandbox: a guest with the keyboard can read this node's files, run your `lucid-node shares` "
-    "commands and start programs that outlive the session."
 )
 POLL_S: Final = 0.25
 _ADD_STATE: Final = 1
@@ -87,26 +78,26 @@ def session_command(*, is_marked: bool, own: str = "") -> list[str]:
 @asynccontextmanager
 async def fresh_desktop(
     display: str,
-    home: Path,
+    enclosure: Enclosure | None,
     warn: Callable[[str], None],
     *,
     maximised: bool = False,
     trace: DesktopTrace | None = None,
-    sandboxed: bool = True,
+    is_marked: bool = True,
 ) -> AsyncIterator[DesktopTrace | None]:
     """Run a window manager and a terminal on an empty display until the context exits.
 
     A `maximised` terminal follows the size of the display. Yields `trace` if the desktop can be traced. Raises
     UnavailableError or NoDisplayError.
     """
-    session = session_command(is_marked=sandboxed)
-    run, trace = await prepare_session(session, display, home, warn, trace=trace, sandboxed=sandboxed)
+    session = session_command(is_marked=is_marked)
+    run, trace = await prepare_session(session, display, enclosure, warn, trace=trace)
 
     async def report(reason: str) -> None:
         warn(f"The desktop could not start, and will be tried again: {reason}")
 
     async with bare_nursery() as nursery:
-        nursery.start_soon(keep_running, display, run, report)
+        nursery.start_soon(keep_running, display, partial(restart_when_overfull, display, run), report)
         if maximised:
             nursery.start_soon(maximise_terminal, display)
         yield trace
@@ -116,32 +107,31 @@ async def fresh_desktop(
 async def prepare_session(
     session: Sequence[str],
     display: str,
-    home: Path,
+    enclosure: Enclosure | None,
     warn: Callable[[str], None],
     *,
     trace: DesktopTrace | None,
-    sandboxed: bool,
-    folders: GuestFolders | None = None,
 ) -> tuple[RunSession, DesktopTrace | None]:
-    """Return the function that runs a session's command on an empty display, and `trace` if it can be traced.
-
-    With `folders`, the sandbox is the strict one, which has these instead of the owner's files.
-    """
-    wall = await _choose_sandbox(display, home, folders, warn, is_wanted=sandboxed)
-    if trace is not None and (not wall or await sandbox_problem([*trace.command(), *wall])):
+    """Return the function that runs a session's command on an empty display, and `trace` if it can be traced."""
+    if trace is not None and (enclosure is None or await start_failure(enclosure.program_command(trace.command()))):
         warn(NOT_TRACED)
         trace = None
-    begin = on_display(display)
     await trio.to_thread.run_sync(paint, display)
-    session = [*wall, *session]
+    if enclosure is None:
+        return partial(run_supervised, [*on_display(display), *session]), None
+    inside = [*enclosure.program_command(trace.command() if trace else ()), *session]
 
-    async def run(output: int) -> int:
+    async def run(space: SpareSpace, output: int) -> int:
         if trace is None:
-            return await run_supervised([*begin, *session], output)
-        async with traced([*begin, *trace.command(), *session], trace, output) as process:
+            return await run_supervised([*space.command(), *inside], output)
+        async with traced([*space.command(), *inside], trace, output) as process:
             return await process.wait()
 
-    return run, trace
+    async def run_sparing_space(output: int) -> int:
+        space = SpareSpace(enclosure.plan.home or Path(os.path.expanduser("~")), enclosure.cookie_file)
+        return await run_within_limit(partial(space.watch_until_overfull, warn), partial(run, space), output)
+
+    return run_sparing_space, trace
 
 
 @asynccontextmanager
@@ -176,26 +166,3 @@ def _maximise_first_window(display: str) -> bool:
             ask_manager(connection, windows[0], "_NET_WM_STATE", _ADD_STATE, *states)
             connection.sync()
         return bool(windows)
-
-
-async def _choose_sandbox(
-    display: str, home: Path, folders: GuestFolders | None, warn: Callable[[str], None], *, is_wanted: bool
-) -> list[str]:
-    """Return the command prefix for the sandbox. If there is none, warn and return an empty one."""
-    if not is_wanted:
-        warn(NO_SANDBOX)
-        return []
-    wall = await trio.to_thread.run_sync(_sandbox_command, display, home, folders)
-    if problem := await sandbox_problem(wall):
-        warn(f"This desktop has no sandbox. Its programs can access your files and this node's: {problem}")
-        return []
-    if folders and (warning := display_warning()):
-        warn(warning)
-    return wall
-
-
-def _sandbox_command(display: str, home: Path, folders: GuestFolders | None) -> list[str]:
-    if folders is None:
-        return wrap_with_owners_files(home)
-    secrets = private_folders(home)
-    return wrap_command(display, Path(authority()), folders.home, folders.transfers, secrets, speaker_socket())

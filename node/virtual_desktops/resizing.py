@@ -12,6 +12,7 @@ from typing import Final
 import trio
 
 from node.runtime.nursery import bare_nursery
+from node.virtual_desktops.sandbox.enclosure import Enclosure
 from node.virtual_desktops.windows import make_room
 from node.virtual_desktops.x_server import resize_display, virtual_display
 from pipeline.sources.x11.display import NoDisplayError
@@ -82,9 +83,11 @@ class DisplayResizer:
 
 
 @asynccontextmanager
-async def resizable_display(width: int, height: int, warn: Callable[[str], None]) -> AsyncIterator[DisplayResizer]:
+async def resizable_display(
+    width: int, height: int, warn: Callable[[str], None], enclosure: Enclosure | None = None
+) -> AsyncIterator[DisplayResizer]:
     """Start a virtual display of an initial size, and yield its running resizer. Raises NoDisplayError."""
-    async with virtual_display(SIDE_MAX, SIDE_MAX) as display:
+    async with virtual_display(SIDE_MAX, SIDE_MAX, enclosure=enclosure) as display:
         await trio.to_thread.run_sync(resize_display, display, width, height)
         async with running_resizer(display, warn) as resizer:
             yield resizer

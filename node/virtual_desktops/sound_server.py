@@ -5,8 +5,8 @@ Source: pulseaudio(1), pipewire.conf(5), and the configuration manuals of WirePl
 """
 
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -34,10 +34,21 @@ context.objects = [{ factory = adapter, args = {
     factory.name = support.null-audio-sink, node.name = desk, media.class = Audio/Sink, audio.position = "FL,FR"
 } }]
 """
+_WITH_MANAGER: Final = """
+(
+    until [ -S "$HOME/pulse/native" ]; do kill -0 $$ && sleep 0.05 || exit; done
+    exec "$2"
+) &
+exec "$1"
+"""
+"""Starts WirePlumber in the same sandbox, because PipeWire does not trust a process that it cannot see. WirePlumber
+exits when PipeWire does."""
 _CONFIG_FILES: Final = {
     "pipewire/pipewire.conf": _PIPEWIRE,
     # WirePlumber 0.4 reads the next two, and 0.5 the last.
-    "wireplumber/main.lua.d/90-enable-all.lua": 'load_module("metadata") device_defaults.enable()',
+    # Its access rules admit the programs of an enclosure, which PipeWire takes for Flatpak's.
+    "wireplumber/main.lua.d/90-enable-all.lua": 'load_module("metadata") device_defaults.enable() '
+    "default_access.properties = {} default_access.enable()",
     "wireplumber/bluetooth.lua.d/90-enable-all.lua": "",
     "wireplumber/wireplumber.conf.d/lucid.conf": "wireplumber.profiles = { main = { "
     "hardware.audio = disabled, hardware.bluetooth = disabled, hardware.video-capture = disabled } }",
@@ -45,34 +56,36 @@ _CONFIG_FILES: Final = {
 
 
 @asynccontextmanager
-async def sound_server(directory: Path) -> AsyncIterator[str]:
-    """Run the server in a private directory, and yield its PulseAudio socket. Raises NoSoundError."""
+async def sound_server(directory: Path, prefix: Sequence[str] = ()) -> AsyncIterator[str]:
+    """Run the server in a private directory, and yield its PulseAudio socket. Raises NoSoundError.
+
+    `prefix` starts it in a sandbox that shows the directory.
+    """
     socket, log = directory / "pulse/native", directory / "sound.log"
     socket.parent.mkdir(0o700, exist_ok=True)
     private = [f"{name}={directory}" for name in ("HOME", "XDG_RUNTIME_DIR", "XDG_CONFIG_HOME")]
-    async with AsyncExitStack() as stack:
-        errors = stack.enter_context(log.open("wb")).fileno()
-        for program, *options in _prepare_commands(directory, socket):
-            command = ["env", "-i", *private, str(shutil.which(program)), *options]
-            await stack.enter_async_context(child(command, stderr=errors))
+    command = [*prefix, "env", "-i", *private, *_prepare_command(directory, socket)]
+    with log.open("wb") as errors:
+        async with child(command, stderr=errors.fileno()):
             if not await _wait_until(_is_listening, socket):
                 reason = log.read_text(encoding="utf-8", errors="replace").strip().rpartition("\n")[2]
-                raise NoSoundError(f"{program} did not start within {START_S:g} s: {reason or 'try again'}")
-        if not await _wait_until(has_output, socket):  # PipeWire refuses programs until WirePlumber has started
-            raise NoSoundError(f"the sound server has no output after {START_S:g} s: try again")
-        yield str(socket)
+                raise NoSoundError(f"the sound server did not start within {START_S:g} s: {reason or 'try again'}")
+            if not await _wait_until(has_output, socket):  # PipeWire refuses programs until WirePlumber has started
+                raise NoSoundError(f"the sound server has no output after {START_S:g} s: try again")
+            yield str(socket)
 
 
-def _prepare_commands(directory: Path, socket: Path) -> list[list[str]]:
-    if shutil.which("pulseaudio"):
+def _prepare_command(directory: Path, socket: Path) -> list[str]:
+    if pulseaudio := shutil.which("pulseaudio"):
         modules = ["-L", "module-null-sink sink_name=desk", "-L", f"module-native-protocol-unix socket={socket}"]
-        return [["pulseaudio", "-n", "--daemonize=no", "--exit-idle-time=-1", "--use-pid-file=no", *modules]]
-    if not (shutil.which("pipewire") and shutil.which("wireplumber")):
+        return [pulseaudio, "-n", "--daemonize=no", "--exit-idle-time=-1", "--use-pid-file=no", *modules]
+    pipewire, wireplumber = shutil.which("pipewire"), shutil.which("wireplumber")
+    if not (pipewire and wireplumber):
         raise NoSoundError(f"sound on a virtual desktop requires PipeWire: {install_command('pipewire wireplumber')}")
     for name, text in _CONFIG_FILES.items():
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(text, encoding="utf-8")
-    return [["pipewire"], ["wireplumber"]]
+    return ["/bin/sh", "-c", _WITH_MANAGER, "sh", pipewire, wireplumber]
 
 
 async def _wait_until(is_ready: Callable[[str], Awaitable[bool]], socket: Path) -> bool:

@@ -30,6 +30,14 @@ def managed_windows(connection: Any) -> list[Any]:
     return windows
 
 
+def has_focused_window(display: str) -> bool:
+    """Return whether keys would reach a program's window. Blocks. Raises NoDisplayError."""
+    with closing(open_display(display)) as connection, XErrorTranslator(display):
+        # A window manager names the active window only once the server has given it the focus.
+        active = numbers(connection, connection.screen().root, "_NET_ACTIVE_WINDOW")
+        return any(window.id in active for window in managed_windows(connection))
+
+
 def has_flag(connection: Any, window: Any, name: str, flag: str) -> bool:
     """Return whether a window's WINDOW_TYPE or STATE includes a flag, such as DOCK or HIDDEN. Raises XError."""
     return connection.get_atom(f"_NET_WM_{name}_{flag}") in numbers(connection, window, f"_NET_WM_{name}")

@@ -9,18 +9,31 @@ import os
 import secrets
 import signal
 import socket
-import tempfile
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 import trio
 
+from node.exits import reason
+from node.virtual_desktops.locked_directory import locked_directory
+from node.virtual_desktops.sandbox.contents import SOUND_VARIABLES, X_SOCKETS
+from node.virtual_desktops.sandbox.display_socket import display_socket
+from node.virtual_desktops.sandbox.enclosure import Enclosure
+from node.virtual_desktops.sandbox.system_files import MountOption
 from node.virtual_desktops.sound_server import sound_server
 from pipeline.child import child
 from pipeline.patience import move_on_when_stalled
-from pipeline.sources.x11.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority, open_display
+from pipeline.sources.x11.display import (
+    COOKIE,
+    FAMILY_LOCAL,
+    AuthEntry,
+    NoDisplayError,
+    authority,
+    entries,
+    open_display,
+)
 from pipeline.sources.x11.viewport import XErrorTranslator
 from pipeline.system_packages import missing_program
 
@@ -29,7 +42,6 @@ _DISPLAYS: Final = range(1_000, 5_000)
 """Far above the numbers of login sessions and of servers that choose for themselves."""
 _PIXELS_PER_MM: Final = 100 / 25.4
 """Xvfb's resolution of 100 dots per inch. Programs derive their font sizes from it, so a resize must keep it."""
-_SPEAKER_PREFIX: Final = "lucid-sound-"
 _UNROTATED: Final = 1
 _MODE_TIMINGS: Final = (
     *("dot_clock", "h_sync_start", "h_sync_end", "h_total", "h_skew"),
@@ -38,9 +50,9 @@ _MODE_TIMINGS: Final = (
 
 __all__ = [
     "NoDisplayError",
+    "cookie_file",
     "display_variables",
     "resize_display",
-    "speaker_socket",
     "virtual_display",
     "virtual_speaker",
     "x_server",
@@ -48,12 +60,16 @@ __all__ = [
 
 
 @asynccontextmanager
-async def virtual_display(width: int, height: int, *, options: Sequence[str] = ()) -> AsyncIterator[str]:
+async def virtual_display(
+    width: int, height: int, *, options: Sequence[str] = (), enclosure: Enclosure | None = None
+) -> AsyncIterator[str]:
     """Start Xvfb with a 24-bit screen of the given size, and yield its display name, such as `:99`.
 
-    Children of this process can connect to it. `options` are passed to Xvfb unchanged. Raises NoDisplayError.
+    Children of this process can connect to it, and so can the programs of `enclosure`, in which it then runs.
+    `options` are passed to Xvfb unchanged. Raises NoDisplayError.
     """
-    async with x_server(["Xvfb", "-screen", "0", f"{width}x{height}x24", *options], "xvfb") as display:
+    command = ["Xvfb", "-screen", "0", f"{width}x{height}x24", *options]
+    async with x_server(command, "xvfb", enclosure=enclosure) as display:
         yield display
 
 
@@ -95,76 +111,69 @@ def _set_mode(connection: Any, width: int, height: int) -> None:
 
 
 @asynccontextmanager
-async def x_server(command: Sequence[str], package: str, *settings: str) -> AsyncIterator[str]:
+async def x_server(
+    command: Sequence[str],
+    package: str,
+    *settings: str,
+    enclosure: Enclosure | None = None,
+    mounts: Sequence[MountOption] = (),
+    is_for_programs: bool = True,
+) -> AsyncIterator[str]:
     """Start any X server like `virtual_display`.
 
-    `package` is the Debian package that provides it, and `settings` are NAME=VALUE pairs for its environment.
+    `package` is the Debian package that provides it, and `settings` are NAME=VALUE pairs for its environment. In an
+    enclosure it also gets `mounts`, and is the programs' display if it `is_for_programs`.
     """
     if problem := missing_program((command[0], package), ("setpriv", "util-linux")):
         raise NoDisplayError(problem)
-    cookie = secrets.token_bytes(16)
-    with _locked_directory("lucid-x-") as folder:
-        door = os.path.join(folder, "door")
-        complaints = os.path.join(folder, "complaints")
-        _write(door, _entry(b"", cookie).pack())
-        reading, writing = os.pipe()
-        numbers = trio.lowlevel.FdStream(reading)
-        with open(complaints, "wb") as log:
-            # Use SIGTERM, also on parent death, so that the server removes its socket. SIGKILL would leave it behind.
-            running = child(
-                [
-                    "env",
-                    *settings,
-                    command[0],
-                    _unused_display(),
-                    *command[1:],
-                    "-nolisten",
-                    "tcp",
-                    "-auth",
-                    door,
-                    "-noreset",
-                    "-displayfd",
-                    str(writing),
-                ],
-                stderr=log.fileno(),
-                pass_fds=(writing,),
-                ending=signal.SIGTERM,
-            )
-            async with numbers, running:
-                os.close(writing)
-                number = await _number(os.path.basename(command[0]), numbers, complaints)
-                with _use_cookie(os.path.join(folder, "keys"), number, cookie):
-                    yield f":{number.decode()}"
+    cookie, number = secrets.token_bytes(16), _unused_display()
+    async with AsyncExitStack() as stack:
+        folder = stack.enter_context(locked_directory("lucid-x-"))
+        _write(door := str(folder / "door"), _entry(b"", cookie).pack())
+        server = ["env", *settings, command[0], f":{number}", *command[1:], "-nolisten", "tcp", "-auth", door]
+        if enclosure is None:
+            await _start_server(server, command[0], folder, stack)
+        else:
+            try:
+                published = await stack.enter_async_context(display_socket(number))
+                own = ("--bind", str(published.server_folder), X_SOCKETS, "--ro-bind", door, door)
+                prefix = enclosure.server_command(own, *mounts, sees_programs=is_for_programs)
+                await _start_server([*prefix, *server], command[0], folder, stack)
+                published.publish()
+                if is_for_programs:
+                    enclosure.show_display(number, published.file, cookie)
+            except OSError as error:
+                raise NoDisplayError(f"no display can be created in {X_SOCKETS}: {reason(error)}") from error
+        with _use_cookie(str(folder / "keys"), b"%d" % number, cookie):
+            yield f":{number}"
 
 
-@contextmanager
-def _locked_directory(prefix: str) -> Iterator[str]:
-    """Yield a temporary directory with the lock that keeps systemd-tmpfiles from removing its old files."""
-    import fcntl  # Unix only
-
-    with tempfile.TemporaryDirectory(prefix=prefix) as folder:
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_SH)
-            yield folder
-        finally:
-            os.close(descriptor)
+async def _start_server(command: Sequence[str], program: str, folder: Path, stack: AsyncExitStack) -> None:
+    """Run an X server until a stack closes, and return once it accepts clients. Raises NoDisplayError."""
+    complaints = folder / "complaints"
+    reading, writing = os.pipe()
+    numbers = await stack.enter_async_context(trio.lowlevel.FdStream(reading))
+    with complaints.open("wb") as log, os.fdopen(writing, "wb"):
+        # Use SIGTERM, also on parent death, so that the server removes its socket. SIGKILL would leave it behind.
+        words = [*command, "-noreset", "-displayfd", str(writing)]
+        await stack.enter_async_context(child(words, stderr=log.fileno(), pass_fds=(writing,), ending=signal.SIGTERM))
+    await _await_number(os.path.basename(program), numbers, complaints)
 
 
-def _unused_display() -> str:
-    """Return a display name whose socket file does not exist.
+def _unused_display() -> int:
+    """Return the number of a display whose socket file does not exist.
 
     An X server that chooses for itself takes the lowest number that is free in its network namespace, and replaces the
     socket file of that name even if it belongs to a server in another namespace, such as the user's `:0`.
     """
     while True:
         number = secrets.choice(_DISPLAYS)
-        if not os.path.lexists(f"/tmp/.X11-unix/X{number}"):  # noqa: S108 - the path that X prescribes
-            return f":{number}"
+        if not os.path.lexists(f"{X_SOCKETS}/X{number}"):
+            return number
 
 
-async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str) -> bytes:
-    """Read the display number, which the server writes once it accepts clients."""
+async def _await_number(server: str, numbers: trio.lowlevel.FdStream, complaints: Path) -> None:
+    """Wait for the display number, which the server writes once it accepts clients."""
     output = b""
     with move_on_when_stalled(START_S) as waiting:
         while not output.endswith(b"\n"):
@@ -178,7 +187,6 @@ async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str)
         last = next((text.strip() for text in reversed(lines) if text.strip()), "no error output")
         when = f" within {START_S:g} s" if waiting.cancelled_caught else ""
         raise NoDisplayError(f"{server} did not start{when}: {last}")
-    return output.strip()
 
 
 @contextmanager
@@ -207,16 +215,21 @@ def _set_variable(variable: str, value: str) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def virtual_speaker() -> AsyncIterator[None]:
+async def virtual_speaker(enclosure: Enclosure | None = None) -> AsyncIterator[None]:
     """Run a private sound server whose output is inaudible but can be recorded. Raises NoSoundError."""
-    with _locked_directory(_SPEAKER_PREFIX) as folder:
-        async with sound_server(Path(folder)) as address:
-            # Without the second, a program that prefers PipeWire's own protocol would play on the owner's speakers.
-            with (
-                _set_variable("PULSE_SERVER", f"unix:{address}"),
-                _set_variable("PIPEWIRE_REMOTE", f"{folder}/pipewire-0"),
-            ):
-                yield
+    async with AsyncExitStack() as stack:
+        folder = stack.enter_context(locked_directory("lucid-sound-"))
+        (inside := folder / "server").mkdir()
+        prefix = enclosure.server_command(("--bind", str(inside), str(inside))) if enclosure else []
+        native = Path(await stack.enter_async_context(sound_server(inside, prefix)))
+        for file in filter(Path.exists, (native, inside / "pipewire-0")):
+            (folder / file.name).hardlink_to(file)
+        if enclosure:
+            enclosure.show_sound(folder)
+        # Without the second, a program that prefers PipeWire's own protocol would play on the owner's speakers.
+        for name, address in SOUND_VARIABLES.items():
+            stack.enter_context(_set_variable(name, address.format(folder)))
+        yield
 
 
 def display_variables(display: str) -> list[str]:
@@ -224,10 +237,10 @@ def display_variables(display: str) -> list[str]:
     return [f"DISPLAY={display}", "WAYLAND_DISPLAY=", "XDG_SESSION_TYPE=x11", "GDK_BACKEND=x11", "QT_QPA_PLATFORM=xcb"]
 
 
-def speaker_socket() -> str:
-    """Return the socket of the open `virtual_speaker`, or an empty string. The user's own server does not count."""
-    path = os.environ.get("PULSE_SERVER", "").removeprefix("unix:")
-    return path if Path(path).parent.parent.name.startswith(_SPEAKER_PREFIX) else ""
+def cookie_file(display: str) -> bytes:
+    """Return the content of an Xauthority file with an open display's cookie, and no other."""
+    known = entries(Path(authority()).read_bytes())
+    return next(entry for entry in known if entry.number == display[1:].encode()).pack()
 
 
 def _entry(number: bytes, cookie: bytes) -> AuthEntry:

@@ -11,6 +11,9 @@ pytestmark = [pytest.mark.system, pytest.mark.long]
 FILES = (
     "tests/desktops/workstation/keyrings.py",
     "tests/desktops/workstation/notification_servers.py",
+    "tests/desktops/workstation/office.py",
+    "tests/node/virtual_desktops/test_enclosure.py",
+    "tests/node/virtual_desktops/test_inventory.py",
     "tests/node/virtual_desktops/test_virtual_desktop.py",
     "tests/node/wallet/test_keyring.py",
     "tests/pipeline/test_sound.py",

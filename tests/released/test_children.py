@@ -37,10 +37,10 @@ from node.wallet.passphrases import unlock
 from node.wallet.vault import seal_vault
 from pipeline.child import child
 from pipeline.video.playback import RecordedStream, movie
-from tests.node.access.machine import Machine, add, new_home
+from tests.node.access.machine import Machine, add, alerts, new_home
 from tests.node.search.recordings import video
 from tests.pipeline.sharpening import OTHER, forged
-from tests.system.waiting import PATIENCE_S
+from tests.system.waiting import PATIENCE_S, awaited
 
 pytestmark = pytest.mark.component
 
@@ -229,6 +229,11 @@ async def test_listener_adopts_and_ends_a_released_desktop(home):
             with closing(await accept()) as first:
                 opened = await desktops.open(device)
                 assert (opened.variables, opened.since) == ({"DISPLAY": ":77", "XAUTHORITY": __file__}, 5)
+                assert desktops.unprotected == [device.id]
+                assert (
+                    "lucid-node access restart laptop"
+                    in (await awaited("alert", lambda: dict(alerts(home))))["DesktopUnprotected"]
+                )
                 nursery.start_soon(trio.to_thread.run_sync, partial(end_desktop, home, device.id, unless_attended=True))
                 with closing(await accept(attended="")) as second:
                     assert await second.receive() == {}, "a command spares a desktop that a listener attends"

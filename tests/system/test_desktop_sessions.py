@@ -20,7 +20,11 @@ from node.sharing.protocol import SharingMessageKind as Kind
 from node.testbed.drill import _OVER_USR, MINOR, _Alerts, _onions, build_wheels
 from node.tor.control import open_control
 from node.updates import build, debian
+from node.virtual_desktops.sandbox.contents import ISOLATED, DesktopNetwork
 from tests.node.access.machine import Machine
+from tests.node.virtual_desktops import inventory
+from tests.node.virtual_desktops.inventory import MARKER
+from tests.node.virtual_desktops.surprises import surprises
 from tests.system.booted import ROOT, USER
 from tests.system.link_guest import LIVE
 from tests.system.servers import AS_OWNER, HOME, LOGIND, PHRASE, tor_browser
@@ -127,6 +131,33 @@ async def test_application_runs_once_is_taken_over_and_ends_with_a_killed_listen
         assert await guest.runs("wc -l <runs >again", files / "again") == "2\n"
         await server.run("systemctl", "kill", "--signal=KILL", ACCESS)
     await awaited("end of the application", has_no_programs)
+
+
+async def test_inventory_under_the_units_finds_nothing_of_the_owner_or_of_another_device(offline_server):
+    server, script = offline_server, Path(inventory.__file__).read_text()
+    devices = {
+        name: json.loads(server.container.lucid("access", "on", name, *options, *OPTIONS))
+        for name, options in {"other": (), "laptop": (), "contractor": ("--account", "bob")}.items()
+    }
+    homes = {name: server.path(device.get("home") or "/home/bob") for name, device in devices.items()}
+    await server.run("install", "-m644", inventory.__file__, "/run/inventory.py")
+    await server.run("install", "-d", "-m700", f"--owner={USER}", "/run/user/64001")
+    marking = "umask 077; setsid -f python3 /run/inventory.py --occupy ~/ready >/dev/null 2>&1"
+    await server.run(*AS_OWNER, "PATH=/usr/bin", "XDG_RUNTIME_DIR=/run/user/64001", "sh", "-c", marking)
+    await awaited("owner's markers", server.path(f"/home/{USER}/ready").exists)
+    for name, device in devices.items():
+        async with visiting(server, device) as guest:
+            (homes[name] / "inventory.py").write_text(script)
+            task = "--occupy done" if name == "other" else "found && echo >done"
+            await guest.runs(f"mkdir once && python3 inventory.py {task}", homes[name] / "done")
+    sandbox, account = (json.loads((homes[name] / "found").read_text()) for name in ("laptop", "contractor"))
+    assert surprises(sandbox, ISOLATED, DesktopNetwork.HOST) == []
+    # An account has no sandbox, so it reaches what any user does. That includes abstract sockets.
+    assert (account["files"], account["cookies"]) == ([], 1)
+    assert [name for name in account["sockets"] if MARKER in name and not name.startswith("@")] == []
+    assert not any(MARKER in str(found) for found in (account["keys"], account["processes"]))
+    servers = await server.run("sh", "-c", "for pid in 1 $(pgrep Xvfb); do readlink /proc/$pid/ns/ipc; done")
+    assert len(set(servers.split())) == 1 + len(devices)
 
 
 async def test_units_of_0_4_work_and_are_upgraded_and_removed(offline_server):

@@ -18,14 +18,15 @@ from tests.websocket_client import websocket
 pytestmark = pytest.mark.system
 
 
-async def test_desktop_follows_the_window_and_a_folder_makes_the_round_trip(folder, private_tor):
+@pytest.mark.parametrize("desktop", [("--fresh",), ("--link", "--isolated", "--network", "internet")], ids=" ".join)
+async def test_desktop_follows_the_window_and_a_folder_makes_the_round_trip(desktop, folder, private_tor):
     owner, guest = (unused_home(folder / name, private_tor) for name in ("owner", "guest"))
     (folder / "passphrase").write_text("correct horse battery\n")
     passphrase = "--passphrase-file", str(folder / "passphrase")
     rights = "--allow", "upload", "--allow", "download"
     settings = {"HOME": str(folder), "XDG_CONFIG_HOME": str(folder), "DISPLAY": ""}
     async with program(
-        owner, "share", "--fresh", "--record-from", "admission", *rights, *passphrase, **settings
+        owner, "share", *desktop, "--record-from", "admission", *rights, *passphrase, **settings
     ) as share:
         link = await share.until("http://")
         await share.until("The link is reachable now")

@@ -27,8 +27,7 @@ from node.admin_log.verification import verify_folder
 from node.appliance.access_units import ACCESS
 from node.appliance.unit import NAME
 from node.backup.checks.results import check_summary
-from node.control.client import ask
-from node.control.server import FROM_GUEST
+from node.control.client import FROM_GUEST, ask
 from node.daemon import runner, wiring
 from node.files.failures import load_failures
 from node.health.upkeep_catalog import UPKEEP

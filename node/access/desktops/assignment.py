@@ -15,11 +15,13 @@ from node.access.children import DesktopDescription, DesktopOrder, EndDesktop, e
 from node.access.desktops.accounts import login_refusal
 from node.access.desktops.control import ENDING_S, connect_desktop, end_desktop, started_desktops
 from node.access.devices import AccessDevice, DeviceDesktop, keeps_former_desktop
+from node.access.reports import alert_unprotected
 from node.appliance.access_units import ACCESS_UNIT, DESKTOP_PROCESS, DISPLAY_SOCKET
 from node.appliance.service import served_home
 from node.exits import UnavailableError
 from node.files.failures import activity_for, reporting_failure
 from node.home.data_directory import Home
+from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from pipeline.child_channel import ChildChannel
 from pipeline.programs import python_command
 
@@ -41,6 +43,12 @@ class _RunningDesktop:
     @property
     def is_failing(self) -> bool:
         return self.description is not None and os.path.exists(self.description.failing)
+
+    @property
+    def is_unprotected(self) -> bool:
+        return (
+            self.description is not None and self.description.kind.startswith(":1:") and not self.description.enclosed
+        )
 
     def suits(self, device: AccessDevice, kind: str) -> bool:
         """Return whether it is usable, and of the kind that a device should get but for a command that may stay."""
@@ -85,6 +93,11 @@ class VirtualDesktops:
     def failing(self) -> list[str]:
         """The IDs of the devices whose desktop's command has failed, and waits for its next attempt."""
         return [device for device, desktop in self._running.items() if desktop.is_failing]
+
+    @property
+    def unprotected(self) -> list[str]:
+        """The IDs of the devices whose desktop is still in the sandbox of 0.7.0 or earlier."""
+        return [device for device, desktop in self._running.items() if desktop.is_unprotected]
 
     @property
     def displays(self) -> set[str]:
@@ -134,7 +147,8 @@ class VirtualDesktops:
 
     def _order(self, device: str, desktop: DeviceDesktop) -> DesktopOrder:
         # A desktop may be replaced when its kind changes, so this text must stay the same in later releases.
-        kind = f"{desktop.account}:{desktop.is_sandboxed:d}:{desktop.session}"
+        network = "" if desktop.network == DesktopNetwork.HOST else f" {desktop.network}"
+        kind = f"{desktop.account}:{desktop.is_sandboxed:d}{network}:{desktop.session}"
         hidden = self._hidden and os.path.abspath(self._hidden)
         return DesktopOrder(device, desktop, hidden, kind)
 
@@ -147,7 +161,7 @@ class VirtualDesktops:
         try:
             if channel := await self._connect(device, order):
                 with closing(channel):
-                    await self._attend(channel, desktop)
+                    await self._attend(channel, device, desktop)
         except OSError as error:
             desktop.failure = UnavailableError(f"the virtual desktop cannot be started: {error}")
         desktop.scope.cancel()
@@ -166,13 +180,15 @@ class VirtualDesktops:
         await channel.send(order)
         return channel
 
-    async def _attend(self, channel: ChildChannel, desktop: _RunningDesktop) -> None:
+    async def _attend(self, channel: ChildChannel, device: str, desktop: _RunningDesktop) -> None:
         try:
             with desktop.scope:
                 desktop.scope.deadline = trio.current_time() + FROZEN_S
                 desktop.description = await expect_message(channel, _ENDED_EARLY, DesktopDescription)
                 desktop.scope.deadline = inf
                 desktop.has_started.set()
+                if desktop.is_unprotected:
+                    await trio.to_thread.run_sync(alert_unprotected, self._home, device)
                 await channel.wait_closed()
         except UnavailableError as error:
             desktop.failure = error

@@ -1,6 +1,7 @@
 """The process that keeps one device's virtual desktop: an X server, and a session that restarts if it ends.
 
-The X server belongs to the recorder's account. The session runs in a sandbox, under another account, or as the owner.
+The session runs in a sandbox, under another account, or as the owner. In the first two cases the X server runs in an
+enclosure, because it belongs to the recorder's account and acts for the session's programs.
 This process outlives updates of the package, so it must import everything when it starts.
 """
 
@@ -11,7 +12,7 @@ import signal
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -26,23 +27,27 @@ with permanent_imports():
     from node.access.desktops.accounts import login_refusal, run_in_login
     from node.access.desktops.lifetime import DesktopLifetime, runtime_directory
     from node.access.desktops.login_desktop import SESSION_VARIABLES
-    from node.access.desktops.prerequisites import check_account, check_programs
-    from node.access.desktops.sandbox import limit_storage, sandbox_command
+    from node.access.desktops.prerequisites import check_account, check_programs, sandbox_refusal
+    from node.access.desktops.sandbox import desktop_files, limit_storage, sandbox_plan
     from node.access.devices import AccessDevice, DeviceDesktop, load_record, set_mark
     from node.access.machine.trial import trial_session
     from node.alerts import Alert, queue_alert
     from node.control.client import peer_pid
-    from node.exits import CommandError, UnavailableError
+    from node.exits import CommandError, UnavailableError, explain_os_errors
     from node.home.data_directory import Home, set_variables
+    from node.runtime.log import EventLog
     from node.runtime.nursery import bare_nursery
     from node.text.console import shell_word
     from node.virtual_desktops import desktop as virtual_desktop
     from node.virtual_desktops.application.command import application_session
-    from node.virtual_desktops.application.notice import offer_restart
-    from node.virtual_desktops.application.runs import OVERFULL, offer_runs
+    from node.virtual_desktops.application.runs import offer_runs
+    from node.virtual_desktops.overfull import restart_when_overfull, run_within_limit
     from node.virtual_desktops.processes import owning_descendants, run_supervised
     from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display
     from node.virtual_desktops.restarts import RunSession, keep_running, run_once
+    from node.virtual_desktops.sandbox.enclosure import Enclosure, NoSandboxError, open_enclosure
+    from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
+    from node.virtual_desktops.windows import has_focused_window
     from node.virtual_desktops.workspace.root_window import paint
     from pipeline.child_channel import ChildChannel
     from pipeline.clock import wall_ms
@@ -50,7 +55,9 @@ with permanent_imports():
     from pipeline.sources.x11.display import NoDisplayError, authority, open_display
 
 OWNER_LOGIN_S: Final = 20.0
-_OVERFULL_NOTICE: Final = "Your programs were closed for exceeding the storage limit. Start again and delete files."
+TERMINAL_S: Final = 10.0
+"""A desktop whose terminal takes longer is shown without it."""
+_TERMINAL_POLL_S: Final = 0.05
 _OF_THE_LISTENER: Final = ("LUCID_PASSPHRASE_FILE", "CREDENTIALS_DIRECTORY")
 
 
@@ -73,11 +80,13 @@ async def _keep(home: Home, channel: ChildChannel, order: DesktopOrder) -> None:
 
 async def _show(home: Home, channel: ChildChannel, order: DesktopOrder, lifetime: DesktopLifetime) -> None:
     """Run the display and its session until the desktop must end."""
-    async with resizable_display(*FRESH_SIZE, lambda _warning: None) as resizer, bare_nursery() as nursery:
-        display, desktop = resizer.display, order.desktop
+    async with AsyncExitStack() as stack:
+        display, enclosure = await _open_display(home, order, stack)
+        nursery, desktop = await stack.enter_async_context(bare_nursery()), order.desktop
+        session_for = partial(_session, home, order, display, enclosure)
         await trio.to_thread.run_sync(paint, display)
         nursery.start_soon(_end_with_display, display, lifetime)
-        run = await _session(home, order, desktop, display)
+        run = await session_for(desktop)
         cookies, application, failing = authority(), "", ""
         if order.trial:
             status, output = await run_once(run)
@@ -86,13 +95,49 @@ async def _show(home: Home, channel: ChildChannel, order: DesktopOrder, lifetime
         elif desktop.application:
             application = await nursery.start(offer_runs, run)
         else:
-            default = partial(_session, home, order, replace(desktop, session=""), display) if desktop.session else None
+            default = partial(session_for, replace(desktop, session="")) if desktop.session else None
             failing = os.path.join(tempfile.gettempdir(), "lucid-failing")
             nursery.start_soon(keep_session, home, order.device, display, run, default, Path(failing))
             if not desktop.session:
                 nursery.start_soon(virtual_desktop.maximise_terminal, display)
-        await lifetime.serve(channel, DesktopDescription(display, cookies, wall_ms(), order.kind, application, failing))
+                await _wait_for_terminal(display, failing)
+        description = DesktopDescription(display, cookies, wall_ms(), order.kind, application, failing, bool(enclosure))
+        await lifetime.serve(channel, description)
         nursery.cancel_scope.cancel()
+
+
+async def _wait_for_terminal(display: str, failing: str) -> None:
+    """Wait until the terminal takes keys, or the session has failed.
+
+    Earlier keys vanish. If the terminal appeared in the middle of a guest's first command, it would run the rest.
+    """
+
+    def is_settled() -> bool:
+        return os.path.exists(failing) or has_focused_window(display)
+
+    with trio.move_on_after(TERMINAL_S):
+        while not await trio.to_thread.run_sync(is_settled):  # noqa: ASYNC110 - it polls X
+            await trio.sleep(_TERMINAL_POLL_S)
+
+
+async def _open_display(home: Home, order: DesktopOrder, stack: AsyncExitStack) -> tuple[str, Enclosure | None]:
+    """Run a display until a stack closes, and return it with its enclosure. Raises CommandError or NoDisplayError."""
+    if order.desktop.is_sandboxed or order.desktop.account:
+        plan = await trio.to_thread.run_sync(sandbox_plan, home, order)
+        try:
+            enclosure = await stack.enter_async_context(open_enclosure(plan, _warn))
+            return (
+                await stack.enter_async_context(resizable_display(*FRESH_SIZE, _warn, enclosure))
+            ).display, enclosure
+        except (NoSandboxError, NoDisplayError) as error:
+            if order.desktop.is_sandboxed:
+                raise sandbox_refusal(str(error)) from error
+            _warn(f"the X server of {order.desktop.account} runs as you, without a sandbox: {error}")
+    return (await stack.enter_async_context(resizable_display(*FRESH_SIZE, _warn))).display, None
+
+
+def _warn(message: str) -> None:
+    EventLog().warning("device.desktop", warning=message)
 
 
 async def keep_session(
@@ -157,7 +202,9 @@ async def _end_with_display(display: str, lifetime: DesktopLifetime) -> None:
     lifetime.end()
 
 
-async def _session(home: Home, order: DesktopOrder, desktop: DeviceDesktop, display: str) -> RunSession:
+async def _session(
+    home: Home, order: DesktopOrder, display: str, enclosure: Enclosure | None, desktop: DeviceDesktop
+) -> RunSession:
     """Return the function that runs the session until it ends. Raises UnavailableError."""
     if order.trial:
         session = trial_session(desktop)
@@ -167,37 +214,16 @@ async def _session(home: Home, order: DesktopOrder, desktop: DeviceDesktop, disp
         session = virtual_desktop.session_command(is_marked=desktop.is_sandboxed, own=desktop.session)
     if account := await _login_account(desktop):
         return partial(_run_as, account, display, session)
-    if not desktop.is_sandboxed:
+    if enclosure is None:
         return partial(run_supervised, [*virtual_desktop.on_display(display), *session])
-    device = None if order.trial else order.device
-    sandbox = await sandbox_command(home, device, display, desktop.storage_bytes, order.hidden)
-    run = partial(run_supervised, [*sandbox, *session])
-    if device is None:
-        return run
-    limited = partial(_run_within_limit, home, device, desktop.storage_bytes, run)
-    return limited if desktop.application else partial(_restart_when_overfull, display, limited)
-
-
-async def _run_within_limit(home: Home, device: str, limit: int | None, run: RunSession, output: int) -> int:
-    status = OVERFULL
-
-    async def watch() -> None:
-        await limit_storage(home, device, limit)
-        nursery.cancel_scope.cancel()
-
-    async with bare_nursery() as nursery:
-        nursery.start_soon(watch)
-        status = await run(output)
-        nursery.cancel_scope.cancel()
-    return status
-
-
-async def _restart_when_overfull(display: str, run: RunSession, output: int) -> int:
-    """Leave the reason on the display, where a guest who is away finds it too."""
-    with suppress(NoDisplayError):  # the desktop ends with its display
-        while (status := await run(output)) == OVERFULL:
-            await offer_restart(display, _OVERFULL_NOTICE)
-    return status
+    command = [*enclosure.program_command(), *session]
+    if order.trial:
+        return partial(run_supervised, command)
+    storage = SandboxStorage(desktop_files(home, order.device), desktop.storage_bytes)
+    with explain_os_errors("cannot prepare the sandbox"):
+        run = partial(run_supervised, [*await trio.to_thread.run_sync(storage.command), *command])
+    limited = partial(run_within_limit, partial(limit_storage, home, order.device, desktop.storage_bytes), run)
+    return limited if desktop.application else partial(restart_when_overfull, display, limited)
 
 
 async def _login_account(desktop: DeviceDesktop) -> str:

@@ -9,6 +9,8 @@ from node.exits import UnavailableError
 from node.virtual_desktops.application.command import check_application
 from node.virtual_desktops.application.layout import check_layout
 from node.virtual_desktops.desktop import session_command
+from node.virtual_desktops.sandbox.contents import DesktopNetwork
+from node.virtual_desktops.sandbox.enclosure import enclosure_problem
 from pipeline.system_packages import install_command
 
 
@@ -19,6 +21,8 @@ def check_programs(desktop: DeviceDesktop) -> None:
     needed = {"Xvfb": "xvfb"} | ({"bwrap": "bubblewrap"} if desktop.is_sandboxed else {})
     if missing := [package for program, package in needed.items() if shutil.which(program) is None]:
         raise UnavailableError(f"a virtual desktop needs more packages: {install_command(' '.join(missing))}")
+    if desktop.is_sandboxed and (problem := enclosure_problem(DesktopNetwork(desktop.network))):
+        raise sandbox_refusal(problem)
     if desktop.layout:
         check_layout(desktop.layout)
     if desktop.application:
@@ -28,6 +32,14 @@ def check_programs(desktop: DeviceDesktop) -> None:
     program = next((word for word in shlex.split(desktop.session) if "=" not in word), None)
     if program and shutil.which(program) is None:
         raise UnavailableError(f"the desktop's command {program} is not installed: install it, or choose another")
+
+
+def sandbox_refusal(problem: str) -> UnavailableError:
+    """Return the error for a device whose sandbox cannot be built."""
+    return UnavailableError(
+        f"the sandbox does not start, because {problem}. A device with --account needs none, and one with "
+        "--no-sandbox gets your files and your keys instead"
+    )
 
 
 def check_account(desktop: DeviceDesktop) -> None:

@@ -1,17 +1,19 @@
 """The sandbox of a device's virtual desktop, whose directories last from one visit to the next."""
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import trio
 
+from node.access.children import DesktopOrder
 from node.access.devices import load_record
 from node.alerts import Alert, queue_alert
 from node.exits import CommandError, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
-from node.virtual_desktops.sandbox.bubblewrap import create_guest_home, private_folders, sandbox_problem, wrap_command
+from node.virtual_desktops.sandbox.contents import ISOLATED, DesktopNetwork
+from node.virtual_desktops.sandbox.mounts import SandboxPlan, create_guest_home, private_paths
 from node.virtual_desktops.sandbox.storage_limit import SandboxStorage
-from pipeline.sources.x11.display import authority
 
 
 def desktop_files(home: Home, device: str) -> Path:
@@ -28,25 +30,16 @@ def prepare_transfers(home: Home, device: str) -> Path:
     return root / "transfers"
 
 
-async def sandbox_command(home: Home, device: str | None, display: str, limit: int | None, hidden: str) -> list[str]:
-    """Return the command prefix of a device's sandbox, or of an empty one. Raises UnavailableError if it fails.
-
-    `limit` is the device's storage limit, and `hidden` a passphrase file.
-    """
+def sandbox_plan(home: Home, order: DesktopOrder) -> SandboxPlan:
+    """Return the sandbox of a device, which in a trial has none of its files. Blocks. Raises UnavailableError."""
+    plan = SandboxPlan(ISOLATED, private_paths(home.path, order.hidden), DesktopNetwork(order.desktop.network))
+    if order.desktop.account:  # it holds only the X server
+        return replace(plan, network=DesktopNetwork.NONE)
+    if order.trial:
+        return plan
     with explain_os_errors("cannot prepare the sandbox"):
-        command = await trio.to_thread.run_sync(_command, home, device, display, limit, hidden)
-    if problem := await sandbox_problem(command):
-        raise UnavailableError(f"the sandbox does not start, because {problem}. A device with --account needs none")
-    return command
-
-
-def _command(home: Home, device: str | None, display: str, limit: int | None, hidden: str) -> list[str]:
-    secrets = [*private_folders(home.path), *([Path(hidden).resolve()] if hidden else ())]
-    if device is None:
-        return wrap_command(display, Path(authority()), None, None, secrets)
-    transfers = prepare_transfers(home, device)
-    sandbox = wrap_command(display, Path(authority()), transfers.with_name("home"), transfers, secrets)
-    return [*SandboxStorage(transfers.parent, limit).command(), *sandbox]
+        transfers = prepare_transfers(home, order.device)
+    return replace(plan, home=transfers.with_name("home"), transfers=transfers)
 
 
 async def limit_storage(home: Home, device_id: str, limit: int | None) -> None:

@@ -294,6 +294,7 @@ def _control(home: Home, listener: AccessListener, publication: Publication, log
             "desktops": listener.desktops.devices,
             "waiting": [visit.device.id for visit in listener.visits.running if visit.is_waiting],
             "failing": listener.desktops.failing,
+            "unprotected": listener.desktops.unprotected,
             "transfers": transfers,
         }
 

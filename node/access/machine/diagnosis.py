@@ -1,6 +1,6 @@
 """Checks the whole path of unattended access: the service, the address, each device's desktop, the disk and alerts."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from node.access.calls import PROBE
 from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, PORTAL_CONSENT, find_login
@@ -8,6 +8,7 @@ from node.access.devices import AccessDevice, DesktopChoice, DeviceState, load_r
 from node.access.machine.sleep import suspend_warning
 from node.access.machine.trial import desktop_problems
 from node.access.managing.overview import AccessOverview, access_overview
+from node.access.reports import unprotected_warning
 from node.alerts.findings import Finding
 from node.appliance.access_units import has_outdated_units
 from node.control.client import ask
@@ -16,7 +17,6 @@ from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.recording.disk_space import check_space
 from node.sessions.recording.portal_access import token_file
-from node.virtual_desktops.sandbox.bubblewrap import display_warning
 
 
 def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator[Finding]:
@@ -30,7 +30,7 @@ def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator
         yield from _devices(overview)
         if overview["on"] and (record := load_record(home)):
             yield from _listener(home, overview, is_offline=is_offline)
-            yield from check_machine(home, record.devices)
+            yield from check_machine(home)
             for problem in desktop_problems(home, record.devices).values():
                 yield Finding("access.desktop", problem)
             for device in record.devices:
@@ -42,13 +42,10 @@ def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator
         yield Finding("access.unavailable", f"no device can come in: {error}")
 
 
-def check_machine(home: Home, devices: Sequence[AccessDevice]) -> Iterator[Finding]:
+def check_machine(home: Home) -> Iterator[Finding]:
     """Yield what the owner should change on this machine before leaving it alone."""
     if warning := suspend_warning():
         yield Finding("access.suspends", warning)
-    desktops = [device.desktop for device in devices if device.desktop.choice is not DesktopChoice.LOGIN]
-    if any(desktop.is_sandboxed for desktop in desktops) and (warning := display_warning()):
-        yield Finding("access.display_exposed", warning)
     if has_outdated_units(home):
         problem = "a restart of the service closes the desktops, and locked accounts are not refused"
         yield Finding("access.outdated", f"{problem}: run `sudo lucid-node access on`")
@@ -59,6 +56,9 @@ def _devices(overview: AccessOverview) -> Iterator[Finding]:
     if suspended := [name for name, state in states.items() if state is DeviceState.SUSPENDED]:
         remedy = "run `lucid-node access confirm NAME` or `lucid-node access revoke NAME` for each"
         yield Finding("access.suspended", f"devices are suspended after a restore ({', '.join(suspended)}): {remedy}")
+    for row in overview["devices"]:
+        if row["desktop_unprotected"]:
+            yield Finding("access.display_exposed", unprotected_warning(row["name"]))
     if DeviceState.CLOCK_WRONG in states.values():
         yield Finding("access.clock", "the clock is behind, so devices with an expiry are refused: set the clock")
     if overview["on"] and not states:

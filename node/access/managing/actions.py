@@ -32,7 +32,8 @@ from node.home.data_directory import Home
 from node.sharing.links.link import DeviceLink
 from node.sharing.links.sign_in_messages import DEVICE_SECRET_BYTES
 from node.text import value_parsers
-from node.text.request_fields import check_field
+from node.text.request_fields import check_choices, check_field
+from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from node.wallet.passphrases import PASSPHRASE_BYTES_MIN
 from node.wallet.sign_in_factors import hash_passphrase, new_totp_secret
 from pipeline.clock import wall_ms
@@ -111,6 +112,9 @@ class DeviceRequest:
                 raise UsageError("only a sandbox has a storage limit: leave the limit out")
             if not 10**6 <= desktop.storage_bytes <= 10**15:
                 raise UsageError("the storage limit must be between 1 MB and 1000 TB: write it as in 500MB or 20GB")
+        check_choices("network", [desktop.network], [*DesktopNetwork])
+        if desktop.network != DesktopNetwork.HOST and not desktop.is_sandboxed:
+            raise UsageError("only a sandbox has its own network: leave the network out")
         if desktop.account:
             check_desktop_account(desktop.account, recorder)
             if desktop.is_sandboxed:

@@ -45,6 +45,7 @@ class DeviceChange:
     application: str | None = None
     layout: str | None = None
     storage_bytes: int | Literal["default"] | None = None
+    network: str | None = None
 
     @property
     def has_factor(self) -> bool:
@@ -105,6 +106,7 @@ class DeviceChange:
             application=application,
             layout=_or_else(self.layout, desktop.layout if application else ""),
             storage_bytes=None if isinstance(storage, str) else _or_else(storage, desktop.storage_bytes),
+            network=_or_else(self.network, desktop.network),
         )
 
 
@@ -158,7 +160,9 @@ def change_device(home: Home, name: str, change: DeviceChange) -> ChangedDevice:
     if device.id not in listener["desktops"] or device.id in listener.get("failing", ()):
         return changed
     has_new_command = bool(device.desktop.application) or device.desktop.session != before.desktop.session
-    loses_desktop = has_new_command and not keeps_former_desktop(device)
+    loses_desktop = (
+        has_new_command and not keeps_former_desktop(device)
+    ) or device.desktop.network != before.desktop.network
     return replace(changed, needs_restart=device.desktop != before.desktop, loses_desktop=loses_desktop)
 
 

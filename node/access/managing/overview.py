@@ -38,6 +38,8 @@ class AccessDeviceRow(TypedDict):
     layout: str
     storage_bytes: int | None
     """The sandbox's limit, or None for the default."""
+    network: str
+    """What the sandbox can connect to: `host`, `internet` or `none`."""
     owner: bool
     needs_admission: bool
     admission_warning: str
@@ -53,6 +55,8 @@ class AccessDeviceRow(TypedDict):
     desktop_running: bool
     desktop_failing: bool
     """Whether that desktop shows only that its command has failed."""
+    desktop_unprotected: bool
+    """Whether that desktop is still in the sandbox of 0.7.0 or earlier."""
 
 
 class AccessOverview(TypedDict):
@@ -90,6 +94,7 @@ def access_overview(home: Home) -> AccessOverview:
             transfers=usable_transfers(home, device, listener),
             layout=device.desktop.layout,
             storage_bytes=device.desktop.storage_bytes,
+            network=device.desktop.network,
             owner=device.is_owner,
             needs_admission=device.needs_admission,
             admission_warning=admission_warning(device),
@@ -102,6 +107,7 @@ def access_overview(home: Home) -> AccessOverview:
             desktop_running=listener is not None and device.id in listener["desktops"],
             waiting=listener is not None and device.id in listener.get("waiting", ()),
             desktop_failing=listener is not None and device.id in listener.get("failing", ()),
+            desktop_unprotected=listener is not None and device.id in listener.get("unprotected", ()),
         )
 
     return AccessOverview(

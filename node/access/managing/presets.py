@@ -4,6 +4,7 @@ from enum import StrEnum
 
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.sharing.connections.guest_rights import Level
+from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right
 
@@ -26,5 +27,5 @@ def is_usually_sandboxed(user: DeviceUser | None, desktop: DeviceDesktop) -> boo
     """Return whether a desktop gets a sandbox by default. In one, an owner could not look after the machine."""
     if desktop.account:
         return False
-    is_restricted = bool(desktop.application) or desktop.storage_bytes is not None
-    return user is not DeviceUser.OWNER or is_restricted or desktop.choice is DesktopChoice.LOGIN
+    is_restricted = desktop.application or desktop.storage_bytes is not None or desktop.network != DesktopNetwork.HOST
+    return user is not DeviceUser.OWNER or bool(is_restricted) or desktop.choice is DesktopChoice.LOGIN

@@ -17,12 +17,13 @@ from node.sharing.connections.guest_rights import Level
 from node.sharing.host.request import ADMISSIONS
 from node.text import value_parsers
 from node.text.console import Console
+from node.virtual_desktops.sandbox.contents import NETWORK_HELP, DesktopNetwork
 from node.wallet.passphrases import from_file
 from pipeline.proofs.rights import RIGHT_NAMES, Right
 
 _DEVICE_OPTIONS: Final = (
     *("password_file", "totp", "node", "owner", "guest", "level", "allow", "policy", "lasts", "admit", "idle"),
-    *("desktop", "start", "app", "layout", "storage", "account", "sandbox", "no_sandbox"),
+    *("desktop", "start", "app", "layout", "storage", "network", "account", "sandbox", "no_sandbox"),
 )
 
 
@@ -44,6 +45,7 @@ def read_device_request(args: argparse.Namespace, console: Console, recorder: in
             application=args.app or "",
             layout=args.layout or "",
             storage_bytes=None if args.storage == "default" else args.storage,
+            network=args.network or DesktopNetwork.HOST.value,
         ),
         policy=load_policy(args.policy, console) if args.policy else None,
         lasts=None if args.lasts == inf else args.lasts,
@@ -103,6 +105,7 @@ def read_device_change(args: argparse.Namespace) -> DeviceChange:
         application=_removable(args.app),
         layout=_removable(args.layout),
         storage_bytes=args.storage,
+        network=args.network,
     )
     if change == DeviceChange():
         raise UsageError("nothing to change: add an option such as --allow, --lasts or --new-password")
@@ -213,6 +216,13 @@ def add_changeable_options(parser: CommandParser, *, is_new: bool) -> None:
         type=_storage_limit,
         help="how much the sandbox may store, such as 20GB, or `default`",
     )
+    parser.add_argument(
+        "--network",
+        choices=[network.value for network in DesktopNetwork],
+        help=f"what the sandbox's programs can connect to; {NETWORK_HELP}" + default("host"),
+    )
+    if not is_new:
+        parser.keep_abbreviations("--new-password", "--node")
 
 
 def add_device_options(parser: CommandParser) -> None:

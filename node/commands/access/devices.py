@@ -35,6 +35,7 @@ from node.access.managing.overview import (
 )
 from node.access.managing.promotion import promote_guest
 from node.access.managing.revocation import RemainingAccount, remaining_account
+from node.access.reports import unprotected_warning
 from node.appliance.service import BOOTED
 from node.commands.access.device_options import add_changeable_options, read_device_change
 from node.commands.confirming import add_yes
@@ -48,6 +49,7 @@ from node.sharing.managing.running_share import RunningShare
 from node.text import value_parsers
 from node.text.console import Console, format_time, shell_word, size, span
 from node.tor.reachability import AddressState
+from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from node.wallet.sign_in_factors import otpauth
 from pipeline.clock import wall_ms
 
@@ -103,6 +105,8 @@ def print_overview(_args: argparse.Namespace, home: Home, console: Console) -> i
         console.say("", *_describe_device(row))
         if row["admission_warning"]:
             console.warn(row["admission_warning"])
+        if row["desktop_unprotected"]:
+            console.warn(unprotected_warning(row["name"]))
     console.say(*describe_suspended(overview))
     grants, names = given_grants(home), PeerNames(home.names)
     for grant in grants:
@@ -135,6 +139,7 @@ def _describe_device(row: AccessDeviceRow) -> list[str]:
         "home": row["home"],
         "transfers": row["transfers"],
         "may store": size(row["storage_bytes"]) if row["storage_bytes"] else "",
+        "network": DesktopNetwork(row["network"]).description if row["sandbox"] else "",
         "admission": "waits until you admit it" * row["needs_admission"],
         "idle limit": span(1000 * row["idle_s"]) if row["idle_s"] else "",
         "expires": format_time(row["expires"]) if row["expires"] else "",
@@ -215,8 +220,8 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
     secrets = print_secrets(console, changed)
     if changed.loses_desktop:
         console.say(
-            "Its next visit closes the programs of a desktop that was started with another command.",
-            "If they have unsaved work, change the command back until that is saved.",
+            "Its next visit closes the programs of a desktop that was started with another command or network.",
+            "If they have unsaved work, change that back until that is saved.",
         )
     elif changed.needs_restart:
         console.say(f"Its desktop runs as before, until `lucid-node access restart {shell_word(device.name)}`.")

@@ -35,7 +35,7 @@ def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
         "allow": tuple(map(Right, args.allow or ())),
         "admit": args.admit or ("ask" if is_attended else "auto"),
         # Without a terminal, nothing else shows that the owner's screen is being recorded.
-        "indicator": args.indicator or (args.detach and not (args.fresh or args.rdp or args.app)),
+        "indicator": args.indicator or (args.detach and not (args.fresh or args.rdp or args.app or args.isolated)),
         "files": Path(args.files) if args.files else None,
     }
     request = ShareRequest(**options).resolve(home)
@@ -47,7 +47,9 @@ def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
         if request.link:
             ask_once(home, console)
         release = detach(console, home.log) if args.detach else None
-        return run_share_request(request, home, console, secrets, actor=args.actor, release=release)
+        return run_share_request(
+            request, home, console, secrets, actor=args.actor, release=release, passphrase_file=args.passphrase_file
+        )
     finally:
         if is_new and not args.detach:
             console.warn(BACK_UP_KEYS)
@@ -61,12 +63,14 @@ def run_share_request(
     *,
     actor: str,
     release: Callable[[], None] | None = None,
+    passphrase_file: str | None = None,
 ) -> int:
     """Share until the session ends, and return the exit code. The owner's commands are logged under `actor`."""
     terminal = ShareTerminal(home, console, actor, release, awaits_guest=request.awaits_guest)
     on_invitation = partial(terminal.print_invitation, lasts_s=request.invitation_lasts)
     with terminal:
-        result = trio.run(partial(share, home, secrets, request, on_invitation=on_invitation, observer=terminal))
+        sharing = partial(share, on_invitation=on_invitation, observer=terminal, passphrase_file=passphrase_file)
+        result = trio.run(sharing, home, secrets, request)
         return terminal.finish(result.recording, secrets)
 
 
@@ -79,13 +83,14 @@ def define_share(parser: CommandParser) -> None:
         "which a member of your network passes to `lucid-node connect`; both nodes must be running.",
         "At a terminal you admit each guest and choose what they may do, and you can withdraw that at any time. "
         "Type `help` while sharing to list the commands. `lucid-node shares` does the same from any terminal.",
-        "The programs of a fresh desktop run as you, in a sandbox that hides this machine's other processes and "
-        "Lucid's data directory, and in which `sudo` and `su` do not work. They can read and change your files. "
-        "The sandbox of --app also hides your files, except for the directory of --files.",
+        "The desktops of --isolated and --app have none of your files, except for the directory of --files. The "
+        "programs of --fresh and --rdp can read and change your files, which is no barrier against a hostile guest. "
+        "All run in a sandbox without your running programs and Lucid's data, in which `sudo` and `su` do not work.",
         examples=[
             "lucid-node share --link --record-from admission",
             "lucid-node share --record-from admission",
             "lucid-node share --window Firefox",
+            "lucid-node share --isolated --network internet",
             "lucid-node share --fresh 1920x1080 --duration 1h",
             "lucid-node share --link --fresh --detach --allow keyboard --allow mouse",
             "lucid-node share --policy office.policy --visit-lasts 30m",
@@ -105,9 +110,10 @@ def define_share(parser: CommandParser) -> None:
         const=True,
         default=False,
         type=value_parsers.screen,
-        help="share a new virtual desktop that ends with the session, instead of your own "
-        "(default size: that of the guest's window)",
+        help="share a new virtual desktop that ends with the session, instead of your own; it has your files unless "
+        "you add --isolated (default size: that of the guest's window)",
     )
+    parser.add_argument("--isolated", action="store_true", help="share a new virtual desktop without your files")
     parser.add_argument(
         "--app", metavar="COMMAND", help="share a new virtual desktop with this application and nothing else"
     )
@@ -178,5 +184,6 @@ def define_share(parser: CommandParser) -> None:
         "--indicator", action="store_true", help="show the on-screen indicator even while no guest is connected"
     )
     parser.keep_abbreviations("--invitation-lasts", "--link", "--rdp")
+    parser.keep_abbreviations("--indicator", "--no-sandbox")
     add_portal_options(parser)
     parser.set_defaults(copy_link=False)  # a terminal shows the link

@@ -1,6 +1,7 @@
 """`lucid-node run`: runs the daemon until it is stopped."""
 
 import argparse
+import os
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,7 @@ from node.commands.options import CommandParser, logged
 from node.daemon.runner import run_node
 from node.daemon.standalone import StandaloneDaemon
 from node.exits import DONE, CommandError, UnavailableError, UsageError
-from node.home.data_directory import Home
+from node.home.data_directory import Home, set_variables
 from node.home.settings import check_onion_services
 from node.jobs.locked_keys import reporting_locked_keys
 from node.net.multiaddrs import format_multiaddr
@@ -75,6 +76,8 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
             "`lucid-node network join FILE`, or run without one: `lucid-node run --standalone`"
         )
     secrets = await trio.to_thread.run_sync(_unlock, home, args.passphrase_file)
+    if args.passphrase_file and os.path.isfile(args.passphrase_file):  # so that the web UI's desktops hide it
+        set_variables({"LUCID_PASSPHRASE_FILE": os.path.abspath(args.passphrase_file)})
     log = EventLog(args.log_level, as_json=args.log_json)
     ListenerLog(log).install()
     await run_node(home, config, terms, secrets, log, partial(_announce, console=console))

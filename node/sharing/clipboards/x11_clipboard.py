@@ -203,7 +203,7 @@ class X11Clipboard(BlockingClipboard):
         if self._coming is None or happened.atom != self._here or happened.state != X.PropertyNewValue:
             return ()
         kind, data = self._coming
-        reply = self._window.get_full_property(self._here, X.AnyPropertyType)
+        reply = self._window.get_property(self._here, X.AnyPropertyType, 0, size_limit(kind) // 4 + 1)
         if reply is not None and len(reply.value):
             data += bytes(reply.value)
             if len(data) > size_limit(kind):

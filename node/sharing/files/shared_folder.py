@@ -135,11 +135,14 @@ class SharedFiles:
         *,
         offers_folders: bool = False,
         room: Callable[[], int] | None = None,
+        folder_on_desktop: Path | None = None,
     ) -> None:
         """Create the handler. With `offers_folders`, guests may also download the subdirectories.
 
-        `room` returns the size of the largest upload that may be stored now, and may block.
+        `room` returns the size of the largest upload that may be stored now, and may block. `folder_on_desktop` is
+        the path at which a sandbox shows the directory.
         """
+        self._folder_on_desktop = folder_on_desktop or folder
         self._upload_room = room
         self._desktop = desktop
         self._offers_folders = offers_folders
@@ -257,7 +260,7 @@ class SharedFiles:
         if self._desktop.refusal(node, Right.PASTE) or not all(map(os.path.isfile, paths)):
             self._desktop.input.refuse_upload(node)
             return
-        uris = [path.as_uri() for path in paths]
+        uris = [(self._folder_on_desktop / path.name).as_uri() for path in paths]
         listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
         self._desktop.audit(Right.PASTE, node=node.hex(), files=len(paths))
         self._desktop.spend(node, Right.PASTE)

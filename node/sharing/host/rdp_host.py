@@ -11,6 +11,7 @@ owner allows it. Source: xrdp.ini(5), sesman.ini(5); the X Input Extension 2, XI
 """
 
 import os
+import shutil
 import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
@@ -35,7 +36,9 @@ from node.sharing.input.rdp_gate import LOST, STOPPED, Presses, RdpGate
 from node.sharing.input.xkb import Xkb
 from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
 from node.virtual_desktops.sandbox.bubblewrap import namespace_remedy
-from node.virtual_desktops.x_server import virtual_display, x_server
+from node.virtual_desktops.sandbox.contents import X_SOCKETS
+from node.virtual_desktops.sandbox.enclosure import Enclosure
+from node.virtual_desktops.x_server import cookie_file, x_server
 from pipeline.child import child
 from pipeline.patience import move_on_when_stalled
 from pipeline.proofs.rights import Right
@@ -384,48 +387,81 @@ class RdpGuest(Guest):
 
 
 @asynccontextmanager
-async def rdp_server() -> AsyncIterator[RdpServer]:
+async def rdp_server(enclosure: Enclosure | None = None) -> AsyncIterator[RdpServer]:
     """Run an empty display with an RDP server until the context exits. Raises UnavailableError or NoDisplayError."""
     if missing := [name for name in REQUIRED_FILES if not os.path.exists(name)]:
         raise UnavailableError(
             f"{missing[0]} is missing: {install_command(PACKAGES)}, then systemctl disable --now xrdp xrdp-sesman, "
             "because Debian's packages start a server that is open to the network"
         )
-    with tempfile.TemporaryDirectory(prefix="lucid-rdp-") as name:
-        folder = Path(name)
+    with tempfile.TemporaryDirectory(prefix="lucid-rdp-") as name, Path(name, "errors").open("wb") as errors:
+        (folder := Path(name, "servers")).mkdir()
         # fmt: off
         certify = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
                    "-subj", "/CN=Lucid", "-days", "365", "-keyout", f"{folder}/key", "-out", f"{folder}/certificate"]
         # fmt: on
         xorg = [XORG, "-config", "xrdp/xorg.conf", "-logfile", f"{folder}/xorg"]
+        mounts = [("--bind", str(folder), str(folder))]
         async with (
             child(certify) as certifying,
-            x_server(xorg, PACKAGES, f"XRDP_SOCKET_PATH={folder}") as display,
-            virtual_display(64, 64) as lock,
+            x_server(xorg, PACKAGES, f"XRDP_SOCKET_PATH={folder}", enclosure=enclosure, mounts=mounts) as display,
+            x_server(["Xvfb", "-screen", "0", "64x64x24"], "xvfb", enclosure=enclosure, is_for_programs=False) as lock,
         ):
             await certifying.wait()
             (folder / "config").write_text(
                 CONFIG.format(place=folder, number=display[1:], lock=lock[1:]), encoding="utf-8"
             )
-            (folder / "channels").write_text(CHANNELS, encoding="utf-8")
-            (folder / "layouts").write_text(_layouts(), encoding="utf-8")
-            server = await trio.to_thread.run_sync(RdpServer, display, lock, folder)
-            # fmt: off
-            wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc",
-                    "--tmpfs", "/run", "--dir", "/run/xrdp/sockdir",
-                    "--symlink", ".", f"/run/xrdp/sockdir/{os.getuid()}",  # where xrdp 0.10 has its sockets
-                    "--ro-bind", f"{folder}/channels", "/etc/xrdp/sesman.ini",
-                    "--ro-bind", f"{folder}/layouts", LAYOUTS, "--"]
-            # fmt: on
-            begin = f"DISPLAY={lock} HOME={folder} {XRDP}-chansrv & exec {XRDP} -n -c {folder}/config"
-            async with child([*wall, "sh", "-c", begin]):
+            _write_settings(folder / "etc")
+            (folder / "cookie").write_bytes(cookie_file(lock))
+            server = await trio.to_thread.run_sync(RdpServer, display, lock, Path(name))
+            async with child(_xrdp_command(folder, lock, enclosure), stdout=errors.fileno(), stderr=errors.fileno()):
+                door = folder / server.door.name
                 with move_on_when_stalled(START_S):
-                    while not server.door.exists():  # noqa: ASYNC110 - xrdp does not signal readiness
+                    while not door.exists():  # noqa: ASYNC110 - xrdp does not signal readiness
                         await trio.sleep(0.05)
-                if not server.door.exists():
-                    raise UnavailableError(f"xrdp did not start: {_startup_error(folder / 'log')}")
+                if not door.exists():
+                    raise UnavailableError(f"xrdp did not start: {_startup_error(folder / 'log', Path(errors.name))}")
+                server.door.hardlink_to(door)  # out of the servers' reach
                 yield server
                 server.close()
+
+
+def _xrdp_command(folder: Path, lock: str, enclosure: Enclosure | None) -> list[str]:
+    """Return the command that runs xrdp and its clipboard. Both read files at fixed paths, which mounts replace."""
+    sockets = "/run/xrdp/sockdir"
+    options = "--tmpfs", "/run", "--dir", sockets, "--ro-bind", f"{folder}/etc", os.path.dirname(LAYOUTS)
+    if enclosure:
+        clipboard = f"{X_SOCKETS}/X{lock[1:]}"
+        wall = enclosure.server_command(
+            options, ("--bind", str(folder), str(folder), "--ro-bind", clipboard, clipboard)
+        )
+    else:
+        wall = [
+            "bwrap",
+            "--die-with-parent",
+            "--unshare-pid",
+            "--dev-bind",
+            "/",
+            "/",
+            "--proc",
+            "/proc",
+            *options,
+            "--",
+        ]
+    begin = (
+        f'ln -s . "{sockets}/$(id -u)"; '  # where xrdp 0.10 has its sockets
+        f'DISPLAY={lock} HOME="$0" XAUTHORITY="$0/cookie" {XRDP}-chansrv & exec {XRDP} -n -c "$0/config"'
+    )
+    return [*wall, "sh", "-c", begin, str(folder)]
+
+
+def _write_settings(folder: Path) -> None:
+    """Create the directory that xrdp sees as /etc/xrdp. It insists on a file of RSA keys, which TLS does not use."""
+    folder.mkdir()
+    for keymap in Path(LAYOUTS).parent.glob("km-*"):
+        shutil.copyfile(keymap, folder / keymap.name)
+    for name, text in {"sesman.ini": CHANNELS, os.path.basename(LAYOUTS): _layouts(), "rsakeys.ini": ""}.items():
+        (folder / name).write_text(text, encoding="utf-8")
 
 
 def _layouts() -> str:
@@ -433,8 +469,8 @@ def _layouts() -> str:
     return Path(LAYOUTS).read_text(errors="replace", encoding="utf-8").replace("=ru\n", "=ru,us\n")
 
 
-def _startup_error(log: Path) -> str:
+def _startup_error(log: Path, errors: Path) -> str:
     """Return the reason why xrdp did not start."""
-    if not log.exists():
-        return f"this system does not let bubblewrap create namespaces. {namespace_remedy()}"
-    return log.read_text(errors="replace", encoding="utf-8").strip().rpartition("\n")[2]
+    lines = (log if log.exists() else errors).read_text(errors="replace", encoding="utf-8").strip()
+    last = lines.rpartition("\n")[2]
+    return f"{last}. {namespace_remedy()}" if last.startswith("bwrap") else last

@@ -13,6 +13,7 @@ from node.text import value_parsers
 from node.text.request_fields import check_choices, check_field, check_type
 from node.virtual_desktops.application.command import check_application
 from node.virtual_desktops.application.layout import check_layout
+from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.rights import CONTROL, Right
 
@@ -71,6 +72,11 @@ class ShareRequest:
     record_from: str | None = field(default=None, repr=False)
     """With "admission", nothing is captured until the first guest is in. The default is "start"."""
 
+    isolated: bool = field(default=False, repr=False)
+    """Share a new virtual desktop that has none of the owner's files."""
+    network: str | None = field(default=None, repr=False)
+    """What a virtual desktop's programs can connect to: "host" (the default), "internet" or "none"."""
+
     @property
     def awaits_guest(self) -> bool:
         """Whether the recording starts with the first guest."""
@@ -79,7 +85,17 @@ class ShareRequest:
     @property
     def is_virtual(self) -> bool:
         """Whether guests get a new desktop instead of the owner's."""
-        return bool(self.fresh or self.rdp or self.app)
+        return bool(self.fresh or self.rdp or self.app or self.isolated)
+
+    @property
+    def is_isolated(self) -> bool:
+        """Whether guests get a desktop without the owner's files."""
+        return bool(self.isolated or self.app) and not self.no_sandbox
+
+    @property
+    def has_fixed_size(self) -> bool:
+        """Whether a virtual desktop must keep its size. Windows would move out of a policy's zones."""
+        return bool(self.monitor or (self.policy and self.policy.zones))
 
     def resolve(self, home: Home) -> Self:
         """Fill in the display, the frame rate and the kind of invitation. Raises UsageError or UnavailableError.
@@ -91,6 +107,7 @@ class ShareRequest:
         self._check_values()
         self._check_application()
         self._check_source(policy)
+        self._check_sandbox()
         self._check_rights(policy)
         self._check_audit(policy, has_audit=config.audit)
         link = self.link or not home.network.exists()
@@ -112,6 +129,7 @@ class ShareRequest:
         check_choices("allow", self.allow, [*Right])
         check_choices("admit", [self.admit], ADMISSIONS)
         check_choices("record_from", [self.record_from], RECORD_FROM)
+        check_choices("network", [self.network], [*DesktopNetwork])
 
     def _check_application(self) -> None:
         if self.layout is not None and self.app is None:
@@ -123,7 +141,7 @@ class ShareRequest:
 
     def _check_source(self, policy: Policy) -> None:
         if self.display and self.is_virtual:
-            option = "--rdp" if self.rdp else "--app" if self.app else "--fresh"
+            option = "--rdp" if self.rdp else "--app" if self.app else "--isolated" if self.isolated else "--fresh"
             raise UsageError(f"{option} always shares a new virtual desktop: leave --display out")
         if self.rdp and isinstance(self.fresh, tuple):
             raise UsageError(
@@ -133,10 +151,17 @@ class ShareRequest:
             raise UsageError("an RDP client sees the whole desktop: leave --monitor out")
         if self.rdp and (policy.covered or policy.applications or policy.zones):
             raise UsageError("windows and zones cannot be hidden from an RDP client: remove [screen] from the policy")
-        if self.no_sandbox and not self.is_virtual:
-            raise UsageError("only a new virtual desktop has a sandbox: add --fresh, or leave --no-sandbox out")
         if self.window and self.is_virtual:
             raise UsageError("a new virtual desktop has no window to choose yet: leave --window out")
+
+    def _check_sandbox(self) -> None:
+        if self.no_sandbox and not self.is_virtual:
+            raise UsageError("only a new virtual desktop has a sandbox: add --fresh, or leave --no-sandbox out")
+        if self.network and not self.is_virtual:
+            raise UsageError("only a new virtual desktop has its own network: add --isolated, or leave --network out")
+        if self.no_sandbox and (self.isolated or self.network not in {None, DesktopNetwork.HOST}):
+            option = "--isolated" if self.isolated else "--network"
+            raise UsageError(f"{option} needs the sandbox: leave it or --no-sandbox out")
 
     def _check_rights(self, policy: Policy) -> None:
         if beyond := [right for right in self.allow if right not in policy.rights]:

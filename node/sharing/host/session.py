@@ -53,6 +53,7 @@ from node.sharing.reconnecting.exchanges import ReconnectEndpoint
 from node.transport.command_tor import CommandTor
 from node.virtual_desktops.application.supervision import SoleApplication, supervise
 from node.virtual_desktops.resizing import DisplayResizer
+from node.virtual_desktops.sandbox.contents import GUEST_TRANSFERS
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase
 from pipeline.child import child
@@ -188,6 +189,7 @@ class SharingHost:
             self._desktop,
             offers_folders=not named,  # an owner who names a directory does not expect its subdirectories to be shared
             room=device.upload_room if device else None,
+            folder_on_desktop=Path(GUEST_TRANSFERS) if self._transfers_on_desktop() == TRANSFERS_ON_DESKTOP else None,
         )
 
     def _transfers_on_desktop(self) -> str:

@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
-from functools import partial
 from inspect import iscoroutinefunction
 from pathlib import Path
 
@@ -18,25 +17,18 @@ from node.sessions.recording.record import Hosting, record
 from node.sessions.recording.recorder import Recorder
 from node.sessions.recording.request import RecordRequest
 from node.sharing.host.device_visit import DeviceVisit
+from node.sharing.host.new_desktop import start_desktop
 from node.sharing.host.observer import IssuedInvitation, ShareObserver, ShareResult
-from node.sharing.host.rdp_host import rdp_server
 from node.sharing.host.request import ShareRequest
 from node.sharing.host.session import HostContext, SharedDisplay, SharingHost
 from node.sharing.input.devices import open_devices
 from node.text.request_fields import check_type
 from node.transport.command_tor import open_command_tor
-from node.virtual_desktops.application.command import application_name, application_session
 from node.virtual_desktops.application.layout import set_layout
-from node.virtual_desktops.application.runs import run_here
-from node.virtual_desktops.application.supervision import SoleApplication
-from node.virtual_desktops.desktop import fresh_desktop, prepare_session
-from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display, running_resizer
-from node.virtual_desktops.sandbox.guest_folders import guest_folders
-from node.virtual_desktops.x_server import virtual_display, virtual_speaker
+from node.virtual_desktops.resizing import running_resizer
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening
-from pipeline.sources.activity.audit_trace import DesktopTrace
 
 
 async def share(
@@ -48,11 +40,12 @@ async def share(
     observer: ShareObserver | None = None,
     stop: trio.Event | None = None,
     device: DeviceVisit | None = None,
+    passphrase_file: str | None = None,
 ) -> ShareResult:
     """Record and share a desktop until its duration is over or `stop` is set. Raises CommandError or OSError.
 
     `on_invitation` receives the first link or invitation, and each that the owner creates later. With `device`,
-    that device is the only guest, and no link is published.
+    that device is the only guest, and no link is published. A virtual desktop cannot read `passphrase_file`.
     """
     if iscoroutinefunction(on_invitation):
         raise UsageError("on_invitation is called without await: pass an ordinary function")
@@ -69,8 +62,12 @@ async def share(
             publishes = request.link and device is None
             if publishes and not (home.network.exists() and await trio.to_thread.run_sync(answers, home.path)):
                 await tor.start()  # it connects while the desktop and the recording start
-            display = await _open_display(home, request, observer, stack)
-            if device and device.is_virtual and not _has_fixed_size(request):
+            display = (
+                SharedDisplay(request.display)
+                if request.display
+                else await start_desktop(home, request, observer, stack, passphrase_file)
+            )
+            if device and device.is_virtual and not request.has_fixed_size:
                 resizer = await stack.enter_async_context(running_resizer(display.name, observer.warn))
                 display = SharedDisplay(display.name, resizer=resizer)
             if device:
@@ -122,51 +119,3 @@ def _recording_of(request: ShareRequest, display: str) -> RecordRequest:
         sound=request.sound,
         choose_again=request.choose_again,
     )
-
-
-def _has_fixed_size(request: ShareRequest) -> bool:
-    """Return whether a virtual desktop must keep its size. Windows would move out of a policy's zones."""
-    return bool(request.monitor or (request.policy and request.policy.zones))
-
-
-async def _open_display(
-    home: Home, request: ShareRequest, observer: ShareObserver, stack: AsyncExitStack
-) -> SharedDisplay:
-    """Return the owner's display, or start a virtual desktop that lasts until `stack` closes."""
-    if request.display:
-        return SharedDisplay(request.display)
-    rdp = resizer = None
-    if request.rdp:
-        rdp = await stack.enter_async_context(rdp_server())
-        name = rdp.display
-    elif isinstance(request.fresh, tuple):
-        name = await stack.enter_async_context(virtual_display(*request.fresh))
-    elif _has_fixed_size(request):
-        name = await stack.enter_async_context(virtual_display(*FRESH_SIZE))
-    else:
-        resizer = await stack.enter_async_context(resizable_display(*FRESH_SIZE, observer.warn))
-        name = resizer.display
-    if (request.sound or home.config().sound) == "desktop":
-        await stack.enter_async_context(virtual_speaker())
-    is_traced = (request.audit_programs or request.audit_files) and not request.no_sandbox
-    trace = DesktopTrace(files=request.audit_files) if is_traced else None
-    application, folders, sandboxed = None, None, not request.no_sandbox
-    if request.app:
-        if sandboxed:
-            named = Path(request.files) if request.files else None
-            folders = stack.enter_context(guest_folders(home.path, named, observer.say))
-        session = application_session(request.app, is_marked=sandboxed)
-        run, trace = await prepare_session(
-            session, name, home.path, observer.warn, trace=trace, sandboxed=sandboxed, folders=folders
-        )
-        application = SoleApplication(application_name(request.app), name, partial(run_here, run), request.layout or "")
-    else:
-        desktop = fresh_desktop(
-            name, home.path, observer.warn, maximised=resizer is not None, trace=trace, sandboxed=sandboxed
-        )
-        trace = await stack.enter_async_context(desktop)
-    if folders is None:
-        observer.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
-        return SharedDisplay(name, rdp, resizer, trace, application)
-    observer.say(f"Guests get a separate virtual desktop. In its sandbox, ~/Transfers is {folders.transfers}.")
-    return SharedDisplay(name, rdp, resizer, trace, application, transfers=folders.transfers)

@@ -16,6 +16,8 @@ from Xlib import X, error
 from Xlib.ext import res
 from Xlib.protocol import event
 
+from node.control.client import peer_pid
+
 IDLE_SAMPLES: Final = 5
 """A program that answers no pings has caught up when it is found waiting for input this many times in a row."""
 UNKNOWN_S: Final = 1.0
@@ -34,8 +36,8 @@ class _Reader:
     """The top-level window, if it answers pings."""
     stamp: int = 0
     """The timestamp of the pending ping."""
-    process: int | None = None
-    """None until the window has been examined, 0 if the process is unknown."""
+    process: Path | None = None
+    """Its directory in /proc. None until the window has been examined."""
     idle: int = 0
 
 
@@ -118,7 +120,10 @@ class KeyReaders:
     def _is_busy(self, reader: _Reader) -> bool:
         reader.window.get_geometry()
         if reader.process is None:
-            reader.pinged, reader.process = self._pingable(reader.window), process_of(self._display, reader.window.id)
+            reader.pinged, reader.process = (
+                self._pingable(reader.window),
+                process_folder(self._display, reader.window.id),
+            )
         if reader.pinged is not None:
             reader.stamp = reader.stamp or self._send_ping(reader.pinged)
             return True
@@ -170,34 +175,51 @@ def process_of(connection: Any, window: int) -> int:
     return next((int(client.value[0]) for client in reply if client.value), 0)
 
 
+def process_folder(connection: Any, window: int) -> Path:
+    """Return the directory in /proc of the process that created a window. It does not exist if that is unknown.
+
+    A server in an enclosure numbers processes as its own PID namespace does, so its own /proc applies.
+    """
+    processes = Path("/proc")
+    with suppress(OSError):  # it is on another machine, or hidden
+        server = processes / str(peer_pid(connection.display.socket))
+        if _pid_levels(server) > _pid_levels(processes / "self"):
+            processes = server / "root/proc"
+    return processes / str(process_of(connection, window))
+
+
+def _pid_levels(process: Path) -> int:
+    return len((process / "status").read_bytes().partition(b"\nNSpid:")[2].partition(b"\n")[0].split())
+
+
 def program_name(connection: Any, window: int) -> str:
     """Return the name of the program that created a window, for a message."""
     try:
-        return Path(f"/proc/{process_of(connection, window)}/comm").read_text("utf-8", "replace").strip() or "a program"
+        return (process_folder(connection, window) / "comm").read_text("utf-8", "replace").strip() or "a program"
     except (OSError, error.XError):
         return "a program"
 
 
-def is_main_thread_idle(process: int) -> bool | None:
+def is_main_thread_idle(process: Path) -> bool | None:
     """Return whether the first thread of a process waits for input, or None if the process is not visible."""
     try:
-        return _waits_for_input(Path(f"/proc/{process}"))
+        return _waits_for_input(process)
     except OSError:
         return None
 
 
-def _is_idle(process: int) -> bool | None:
+def _is_idle(process: Path) -> bool | None:
     """Return whether a thread of a process waits for input, or None if the process is not visible."""
     try:
-        return any(map(_waits_for_input, Path(f"/proc/{process}/task").iterdir()))
+        return any(map(_waits_for_input, (process / "task").iterdir()))
     except OSError:
         return None
 
 
-def _is_halted(process: int) -> bool:
+def _is_halted(process: Path) -> bool:
     """Return whether a process is stopped or waits for a disk."""
     try:
-        return _state(Path(f"/proc/{process}")) in {b"T", b"t", b"D"}
+        return _state(process) in {b"T", b"t", b"D"}
     except OSError:
         return False
 

@@ -20,7 +20,7 @@ from node.sharing.input.key_readers import (
     KeyReaders,
     is_main_thread_idle,
     is_same_client,
-    process_of,
+    process_folder,
     program_name,
 )
 from pipeline.sources.x11.display import open_display
@@ -178,7 +178,7 @@ class XBarrier:
             if waited > IGNORED_S:
                 if not self._root.get_attributes().all_event_masks & X.SubstructureRedirectMask:
                     return  # the window manager has exited with the request unread
-                is_idle = is_main_thread_idle(process_of(self._display, self._manager_window()))
+                is_idle = is_main_thread_idle(process_folder(self._display, self._manager_window()))
                 if is_idle is None and waited > UNKNOWN_S:
                     return
                 idle_samples = idle_samples + 1 if is_idle else 0

@@ -1,1 +1,4 @@
-"""The sandbox in which the programs of a virtual desktop run."""
+"""The sandbox of a virtual desktop: one enclosure for its servers and its programs.
+
+contents.py names what each kind of desktop gets, and enclosure.py builds it.
+"""

@@ -1,9 +1,9 @@
-"""The directories of the sandbox of `share --app`. They are in the owner's downloads, to keep the guests' work."""
+"""The directories of an isolated desktop of `share`. They are in the owner's downloads, to keep the guests' work."""
 
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +11,7 @@ from typing import Final
 
 from node.exits import UsageError, explain_os_errors
 from node.home.data_directory import downloads
-from node.virtual_desktops.sandbox.bubblewrap import create_guest_home, private_folders
+from node.virtual_desktops.sandbox.mounts import create_guest_home
 
 _AUTOMATIC: Final = frozenset({".cache", ".dbus", ".bash_history", ".lesshst"})
 """What programs leave in a home directory without being asked to."""
@@ -19,21 +19,32 @@ _AUTOMATIC: Final = frozenset({".cache", ".dbus", ".bash_history", ".lesshst"})
 
 @dataclass(frozen=True, slots=True)
 class GuestFolders:
-    """What a shared application can write to."""
+    """What an isolated desktop can write to."""
 
     home: Path
     transfers: Path
 
 
+def check_transfers(named: Path | None, secrets: Collection[Path]) -> None:
+    """Raise UsageError if the transfer directory that the owner has named would show something private."""
+    if named is None:
+        return
+    folder = named.resolve()
+    if any(path.is_relative_to(folder) for path in (Path(os.path.expanduser("~")).resolve(), *secrets)):
+        raise UsageError(
+            f"{named} contains your home or data directory, or your passphrase: "
+            "choose another one for the guests' files"
+        )
+    if any(map(folder.is_relative_to, secrets)):
+        raise UsageError(f"{named} is a part of your data directory: choose another one for the guests' files")
+
+
 @contextmanager
-def guest_folders(data: Path, named: Path | None, say: Callable[[str], None]) -> Iterator[GuestFolders]:
+def guest_folders(named: Path | None, say: Callable[[str], None]) -> Iterator[GuestFolders]:
     """Create the directories, and remove the unused ones at the end. Raises CommandError.
 
-    `data` is the data directory, and `named` the transfer directory that the owner has chosen, if any.
+    `named` is the transfer directory that the owner has chosen, if any.
     """
-    private = (Path(os.path.expanduser("~")).resolve(), *private_folders(data))
-    if named and any(path.is_relative_to(named.resolve()) for path in private):
-        raise UsageError(f"{named} contains your home or data directory: choose another one for the guests' files")
     with explain_os_errors(f"cannot create the guests' directories in {downloads()}"):
         downloads().mkdir(parents=True, exist_ok=True)
         root = Path(tempfile.mkdtemp(prefix="lucid-desktop-", dir=downloads()))

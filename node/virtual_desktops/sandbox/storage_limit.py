@@ -1,4 +1,4 @@
-"""Keeps a device's sandbox within its storage limit, and away from the space that recordings need.
+"""Keeps a sandbox away from the space that recordings need, and that of a device within its storage limit.
 
 Without root there is no disk quota. Instead, the kernel limits the size of each file, and the total is measured. A full
 sandbox can still save small files and delete any, so its programs stay open. One that keeps growing is ended.
@@ -9,16 +9,17 @@ import resource
 import shutil
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import ClassVar, Final
 
 import trio
 
 from node.exits import UnavailableError
 from node.text.console import size
-from node.virtual_desktops.sandbox.bubblewrap import GUEST_HOME
+from node.virtual_desktops.sandbox.contents import COOKIE_FILE, GUEST_HOME
 
 DEFAULT_LIMIT_BYTES: Final = 10 * 10**9
 SPARED_BYTES: Final = 10**9
@@ -40,6 +41,8 @@ may have any size."""
 
 class SandboxStorage:
     """The space of one device's directory. All methods but `watch` block."""
+
+    _USAGE: ClassVar = "stores"
 
     def __init__(self, folder: Path, limit: int | None) -> None:
         self._folder = folder
@@ -74,9 +77,7 @@ class SandboxStorage:
     def enforce(self, warn: Callable[[str], None]) -> int:
         """Apply the limit to the running programs, and return the room. Raises UnavailableError if they must end."""
         used = self._used()
-        if used < DEFAULT_LIMIT_BYTES // 2:
-            with suppress(OSError):  # it exists, or the disk is full and the next measurement tries again
-                (self._folder / _FITS_DEFAULT).touch(0o600, exist_ok=False)
+        self._note_size(used)
         allowance = self._allowance(used)
         self._limit_files(max(allowance if used < allowance else 0, SMALL_FILE_BYTES))
         if used >= self._limit:
@@ -87,7 +88,7 @@ class SandboxStorage:
             self._full_at = None
         elif self._full_at is None:
             self._full_at = used
-            warn(f"the sandbox can save no large files, because it stores {size(used)} {cause}")
+            warn(f"the sandbox can save no large files, because it {self._USAGE} {size(used)} {cause}")
         elif used > self._full_at + GRACE_BYTES:
             raise UnavailableError(f"its programs were ended, because the sandbox has grown to {size(used)} {cause}")
         return allowance - used
@@ -102,6 +103,11 @@ class SandboxStorage:
             with trio.move_on_after(MEASURE_S if room > 0 else _REST_FACTOR * POLL_S):
                 while abs(free - self._spare()) < max(room / 2, 1):  # noqa: ASYNC110 - free space can only be polled
                     await trio.sleep(POLL_S)
+
+    def _note_size(self, used: int) -> None:
+        if used < DEFAULT_LIMIT_BYTES // 2:
+            with suppress(OSError):  # it exists, or the disk is full and the next measurement tries again
+                (self._folder / _FITS_DEFAULT).touch(0o600, exist_ok=False)
 
     def _allowance(self, used: int) -> int:
         return min(self._limit, used + self._spare())
@@ -124,9 +130,53 @@ class SandboxStorage:
         return total
 
     def _limit_files(self, file_bytes: int) -> None:
-        for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
-            # It has ended, is not ours, or has chosen a lower limit.
-            with suppress(OSError, ValueError):
-                if os.path.samefile(f"/proc/{pid}/root{GUEST_HOME}", self._folder / "home"):
-                    _, hard = resource.prlimit(pid, resource.RLIMIT_FSIZE)
-                    resource.prlimit(pid, resource.RLIMIT_FSIZE, (file_bytes, hard))
+        for pid in self._programs():
+            with suppress(OSError, ValueError):  # it has ended, or has chosen a lower limit
+                _, hard = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+                resource.prlimit(pid, resource.RLIMIT_FSIZE, (file_bytes, hard))
+
+    def _programs(self) -> Iterator[int]:
+        return _processes_that_see(self._folder / "home", GUEST_HOME)
+
+
+class SpareSpace(SandboxStorage):
+    """The space of a sandbox without a storage limit: all of a directory's disk that recordings do not need.
+
+    Its files may be anywhere among the owner's, so what its programs write stands for its size. They are therefore not
+    ended if something else fills the disk.
+    """
+
+    _USAGE: ClassVar = "has written"
+
+    def __init__(self, folder: Path, cookie_file: Path) -> None:
+        super().__init__(folder, sys.maxsize)
+        self._cookie_file = cookie_file
+
+    async def watch_until_overfull(self, warn: Callable[[str], None]) -> None:
+        """Apply the limit, and return when the programs must end."""
+        try:
+            await self.watch(partial(self.enforce, warn))
+        except UnavailableError as error:
+            warn(str(error))
+
+    def _note_size(self, used: int) -> None:
+        """Leave no mark, because no default limit applies."""
+
+    def _used(self) -> int:
+        total = 0
+        for pid in self._programs():
+            with suppress(OSError):  # it has ended, and its parent's figures include it
+                figures = dict(line.split(b": ") for line in Path(f"/proc/{pid}/io").read_bytes().splitlines())
+                total += int(figures[b"write_bytes"]) - int(figures[b"cancelled_write_bytes"])
+        return max(total, 0)
+
+    def _programs(self) -> Iterator[int]:
+        return _processes_that_see(self._cookie_file, COOKIE_FILE)
+
+
+def _processes_that_see(file: Path, inside: str) -> Iterator[int]:
+    """Yield the processes of the sandbox in which a file is mounted at a path."""
+    for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
+        with suppress(OSError):  # it has ended, or is not ours
+            if os.path.samefile(f"/proc/{pid}/root{inside}", file):
+                yield pid

@@ -241,12 +241,13 @@ def _read_new_device(home: Home, sent: Mapping[str, str], policy: Policy | None)
         rights, is_sandboxed = _ticked_rights(sent), not (sent["no_sandbox"] or desktop.account)
     else:
         rights, is_sandboxed = usual_rights(user, policy), is_usually_sandboxed(user, desktop)
+    desktop = replace(desktop, is_sandboxed=is_sandboxed)
     wanted = DeviceRequest(
         name=sent["name"],
         totp=sent["factor"] == "totp",
         node=NodeId(bytes.fromhex(node)) if node else None,
         rights=rights,
-        desktop=replace(desktop, is_sandboxed=is_sandboxed),
+        desktop=replace(desktop, network=sent["network"]) if desktop.has_sandbox and sent["network"] else desktop,
         policy=policy,
         lasts=_optional(sent, "lasts", value_parsers.duration),
         is_owner=user is DeviceUser.OWNER,
@@ -279,6 +280,7 @@ def _read_change(home: Home, sent: Mapping[str, str], device: AccessDevice) -> D
         application=None if stored and application == application_name(stored) else application,
         layout=sent["layout"].strip(),
         storage_bytes="default" if storage is None else storage,
+        network=sent["network"] or None,
     )
     change.checked(device, home.path.stat().st_uid)
     if change.has_factor:

@@ -12,7 +12,7 @@ from node.home.data_directory import Home, display
 from node.jobs.calls import START_JOB
 from node.jobs.directory import dismiss_job, stop_job
 from node.jobs.options import CONNECT, RECORD, SHARE, JobOption, options_of
-from node.jobs.requests import is_headless_service
+from node.jobs.requests import VIRTUAL_AREAS, is_headless_service
 from node.sessions.recording.pause_control import PAUSE, RESUME, request_end, request_state
 from node.sessions.recording.request import FROM_ADMISSION
 from node.sharing.calls import DESKS
@@ -121,6 +121,7 @@ def _arguments(home: Home, command: str, sent: Mapping[str, str]) -> Mapping[str
         "command": command,
         "area": sent["area"] or "screen",
         "area_name": sent["area_name"],
+        "network": sent["network"] if sent["area"] in VIRTUAL_AREAS else "",
         "link": sent["way"] != "invitation",
         "admit": "ask",
         "record_from": sent["record_from"] or FROM_ADMISSION,

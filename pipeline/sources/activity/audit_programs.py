@@ -18,7 +18,7 @@ POLL_S: Final = 0.25
 FORKED_WITHOUT_EXEC: Final = 0x40
 """PF_FORKNOEXEC in the flags of /proc/PID/stat: the process is still a copy of its parent."""
 DISPLAY_VARIABLES: Final = (b"DISPLAY", b"WAYLAND_DISPLAY", b"LUCID_DISPLAY")
-"""The last has the real name of a display that a sandbox shows under another."""
+"""The last has the real name of a display that a running sandbox of 0.7.0 shows under another."""
 
 EventSink = Callable[..., None]
 """Called with the kind and the fields of each audit event."""

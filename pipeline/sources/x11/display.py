@@ -17,12 +17,15 @@ from Xlib import error
 from Xlib.display import Display
 from Xlib.protocol import event
 from Xlib.support import connect
+from Xlib.xobject.drawable import Window
 
 from pipeline.proofs.wording import WordedError
 
 COOKIE: Final = b"MIT-MAGIC-COOKIE-1"
 FAMILY_LOCAL: Final = 256
 FAMILY_WILD: Final = 65535
+PROPERTY_BYTES_MAX: Final = 1 << 18
+"""How much is read of a window's title, class or other property."""
 
 _LOCAL: Final = re.compile(r"(unix/?|localhost|127\.0\.0\.1|)(:[0-9]{1,5}(?:\.[0-9]{1,3})?)")
 
@@ -139,6 +142,14 @@ class _IsolatedDisplay(xlib._BaseDisplay):  # type: ignore[misc]
 
 
 xlib._BaseDisplay = _IsolatedDisplay
+
+
+def _get_bounded_property(window: Any, name: int, kind: int, _size_hint: int = 0) -> Any:
+    return window.get_property(name, kind, 0, PROPERTY_BYTES_MAX // 4)
+
+
+# Any program can make a title as long as it likes, and python-xlib takes quadratic time to receive it.
+Window.get_full_property = _get_bounded_property
 
 
 def _reason(problem: BaseException) -> str:

@@ -1,5 +1,6 @@
 """An X display as a source of pictures: only damaged rows are grabbed, and the pointer and redaction are added."""
 
+import fcntl
 import mmap
 import os
 from collections.abc import Sequence
@@ -43,9 +44,10 @@ class XImage:
         layout = next(one for one in info.pixmap_formats if one.depth == depth)
         self._is_big_endian = info.image_byte_order == X.MSBFirst
         self._stride = -(-area.width * layout.bits_per_pixel // layout.scanline_pad) * layout.scanline_pad // 8
-        fd = os.memfd_create("lucid-screen", os.MFD_CLOEXEC)
+        fd = os.memfd_create("lucid-screen", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
         try:
             os.ftruncate(fd, self._stride * area.height)
+            fcntl.fcntl(fd, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK)  # shortened by the server, it would cause SIGBUS
             self._memory = mmap.mmap(fd, self._stride * area.height)
             self._segment = SharedSegment.attach(connection, fd)
         finally:

@@ -28,6 +28,7 @@ PACKAGES = {
         *("python3-venv", "ca-certificates", "git", "tor", "systemd", "dbus", "iproute2", "procps", "strace", "ffmpeg"),
         *("xvfb", "xdotool", "xclip", "xterm", "openbox", "x11-utils", "x11-xserver-utils", "fonts-dejavu-core"),
         *("bubblewrap", "slirp4netns", "tint2", "jgmenu", "sway", "foot", "xwayland", "grim", "wl-clipboard"),
+        *("tmux", "libreoffice-writer"),
         *("mousepad", "pipewire-pulse", "wireplumber", "pulseaudio-utils", "desktop-file-utils"),
         *("xrdp", "xorgxrdp", "freerdp3-x11", "freerdp3-shadow-x11", "winpr3-utils", "remmina", "remmina-plugin-rdp"),
         *("tigervnc-standalone-server", "tigervnc-viewer", "tigervnc-tools", "openssh-server"),

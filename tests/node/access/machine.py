@@ -108,13 +108,17 @@ class Guest:
                     signature = self._keys.sign("consent", Network(bytes.fromhex(terms["network"])), notice)
                     await self.socket.send(Kind.CONSENT, signature)
 
-    async def runs(self, command, output):
-        """Type a command into the desktop's terminal until it has written a line to a file, and return that file."""
+    async def enters(self, command):
+        """Type a command into the desktop's terminal once."""
         actions = [["m", 300, 300], ["k", "u", "c"], *(["t", letter] for letter in command), ["k", "Return", ""]]
         await self.socket.send(Kind.SHOWN, bytes(4))  # no frames are read here, so none may date the input
+        await self.socket.send(Kind.INPUT, json.dumps(actions).encode())
+
+    async def runs(self, command, output):
+        """Type a command into the desktop's terminal until it has written a line to a file, and return that file."""
 
         async def has_run():
-            await self.socket.send(Kind.INPUT, json.dumps(actions).encode())  # the terminal may still be starting
+            await self.enters(command)  # a device's own session, or a restarted one, may still be starting
             with trio.move_on_after(3):
                 while not (output.exists() and output.read_text().endswith("\n")):
                     await trio.sleep(0.05)

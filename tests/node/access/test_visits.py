@@ -9,11 +9,13 @@ from pathlib import Path
 import httpx
 import pytest
 import trio
+from blake3 import blake3
 
 from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, find_login
 from node.access.desktops.sandbox import desktop_files
 from node.access.devices import DesktopChoice, DeviceDesktop
 from node.access.managing.actions import revoke_device, turn_off
+from node.access.managing.changes import DeviceChange, change_device
 from node.access.visiting import visits
 from node.alerts import load_alerts
 from node.cli import main
@@ -65,7 +67,8 @@ async def test_desktop_outlives_a_visit_and_ends_with_its_device(spaced_home):
         assert not spaced_home.journals.directories(), "nothing is captured before a device has signed in"
         link = await machine.sign_in(added)
         async with machine.connected(link) as first:
-            await first.runs(f"KEPT=yes; {marker} & echo started >~/one", files / "home" / "one")
+            await first.enters(f"KEPT=yes; {marker} & echo started >~/one")
+            await awaited("command that was typed on the first frame", (files / "home" / "one").exists)
         assert (await browser.delete(f"http://{machine.address}{link.path}/")).status_code == 200
         await machine.sealed()
         with pytest.raises(CheckFailedError, match="you have disconnected"):
@@ -148,6 +151,34 @@ async def test_sandbox_shows_nothing_of_the_owner(spaced_home, tmp_path, monkeyp
     ):
         seen = await guest.runs("sh ~/Transfers/look >~/part; mv ~/part ~/seen", output)
     assert seen == "1 display, 1 cookie\n"
+
+
+async def test_pasted_file_has_the_path_at_which_the_sandbox_shows_it(spaced_home):
+    added = add(spaced_home, rights=Level.FULL.rights)
+    output = desktop_files(spaced_home, added.device.id) / "home" / "seen"
+    async with running(spaced_home) as machine, machine.connected(link := await machine.sign_in(added)) as guest:
+        async with LinkConnector(link, GUEST, machine.dial).open() as (socket, _):
+            offer = {"id": "1", "name": "report", "size": 0, "beside": []}
+            await socket.send(Kind.OFFER, json.dumps(offer).encode())
+            assert (await socket.receive())[0] == Kind.GO
+            await socket.send(Kind.WHOLE, json.dumps({"digest": blake3().hexdigest()}).encode())
+            assert (await socket.receive())[0] == Kind.WHOLE
+        pasted = "$(xclip -o -selection clipboard -t text/uri-list | tr -d '\\r' | cut -c8-)"
+        assert await guest.runs(f"ls {pasted} >seen 2>&1", output) == "/media/transfers/report\n"
+
+
+async def test_narrower_network_ends_the_visit_and_replaces_the_desktop(spaced_home):
+    added = add(spaced_home)
+    output = desktop_files(spaced_home, added.device.id) / "home" / "seen"
+    async with running(spaced_home) as machine:
+        async with machine.connected(await machine.sign_in(added)) as guest:
+            assert machine.listener.desktops.unprotected == []
+            change_device(spaced_home, "laptop", DeviceChange(network="none"))
+            machine.listener.apply()
+            assert b"has changed what this device may do" in await guest.until(Kind.NO)
+        async with machine.connected(await machine.sign_in(added)) as guest:
+            gateway = f"echo >/dev/tcp/127.0.0.1/{machine.listener.port}"
+            assert await guest.runs(f"{gateway} || echo refused >tried", output.with_name("tried")) == "refused\n"
 
 
 async def test_nobody_gets_in_if_the_visit_cannot_be_recorded(spaced_home):

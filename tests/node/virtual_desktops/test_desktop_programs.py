@@ -20,16 +20,18 @@ from pathlib import Path
 import trio
 from node.virtual_desktops import desktop as virtual_desktop
 from node.virtual_desktops.x_server import virtual_display
+from tests.node.virtual_desktops.enclosures import display_with_owners_files
 async def main():
-    sandboxed = sys.argv[1] == "on"
     virtual_desktop.TERMINALS = ["sh start"]
-    # Without this option, bubblewrap always behaves as it does while it is starting.
-    wall = virtual_desktop.wrap_with_owners_files
-    virtual_desktop.wrap_with_owners_files = lambda home: [part for part in wall(home) if part != "--die-with-parent"]
     with trio.open_signal_receiver(signal.SIGUSR1) as signals:
-        async with virtual_display(640, 400) as display:
-            async with virtual_desktop.fresh_desktop(display, Path.home() / "node", print, sandboxed=sandboxed):
-                await anext(signals)
+        if sys.argv[1] == "on":
+            async with display_with_owners_files(Path.home() / "node") as (display, enclosure):
+                async with virtual_desktop.fresh_desktop(display, enclosure, print):
+                    await anext(signals)
+        else:
+            async with virtual_display(640, 400) as display:
+                async with virtual_desktop.fresh_desktop(display, None, print, is_marked=False):
+                    await anext(signals)
 trio.run(main)
 """
 START = """

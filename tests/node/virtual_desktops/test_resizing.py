@@ -98,6 +98,6 @@ async def test_recording_pointer_monitor_and_terminal_follow(tmp_path: Path) -> 
         with pytest.raises(NoDisplayError, match="at most 1000×1000"):
             resize_display(display, 1002, 400)
         assert screen_size(display) == (640, 400)
-        async with fresh_desktop(display, tmp_path, print, maximised=True):
+        async with fresh_desktop(display, None, print, maximised=True):
             film = await capture_during(display, resize)
     assert not [gap for gap in film.gaps if gap.first >= film.fragments[0].first]

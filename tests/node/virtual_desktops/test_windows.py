@@ -160,7 +160,7 @@ async def test_default_desktop_brings_windows_back_above_its_panel(tmp_path, mon
         monkeypatch.setenv(name, str(tmp_path))
     async with (
         virtual_display(WIDTH, SCREEN_HEIGHT) as display,
-        fresh_desktop(display, tmp_path / "node", print, sandboxed=False),
+        fresh_desktop(display, None, print, is_marked=False),
         running_resizer(display, pytest.fail) as resizer,
     ):
         with closing(open_display(display)) as connection:

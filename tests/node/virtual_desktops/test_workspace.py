@@ -61,7 +61,7 @@ async def test_panel_restores_windows_and_starts_terminals_that_paste(home_direc
     pasted = home_directory / "pasted"
     async with (
         virtual_display(WIDTH, HEIGHT) as display,
-        fresh_desktop(display, home_directory / "node", print, sandboxed=False),
+        fresh_desktop(display, None, print, is_marked=False),
         trio.open_nursery() as nursery,
     ):
         set_key_repeat(display, is_on=False)
@@ -103,7 +103,7 @@ async def test_without_a_panel_a_left_click_leads_to_a_terminal(home_directory, 
     monkeypatch.setattr(shutil, "which", lambda name: None if name in {"tint2", "jgmenu"} else which(name))
     async with (
         virtual_display(WIDTH, HEIGHT) as display,
-        fresh_desktop(display, home_directory / "node", print, sandboxed=False),
+        fresh_desktop(display, None, print, is_marked=False),
     ):
         await visible(display, "xterm")
         await xdotool(display, "mousemove", 2, 2, "click", 1)

@@ -14,13 +14,12 @@ from node.commands.getting_started import open_at_login
 from node.exits import UnavailableError, UsageError
 from node.jobs.at_login import unlock_unattended
 from node.jobs.start_at_login import login_start, unattended_passphrase
-from node.virtual_desktops.sandbox import bubblewrap
-from node.virtual_desktops.sandbox.abstract_sockets import SocketBarrier, available_barrier
-from node.virtual_desktops.x_server import virtual_display
+from node.virtual_desktops.sandbox.contents import ISOLATED, WITH_OWNERS_FILES
+from node.virtual_desktops.sandbox.enclosure import open_enclosure
+from node.virtual_desktops.sandbox.mounts import SandboxPlan, private_paths
 from node.wallet import secret_service
 from node.wallet.keyring import forget_passphrase, recall_passphrase, remember_passphrase, update_passphrase
 from node.wallet.vault import WrongPassphraseError
-from pipeline.sources.x11.display import authority
 from tests.node.wallet.gnome_keyring import private_login
 
 pytestmark = [pytest.mark.component, pytest.mark.extended]
@@ -156,17 +155,16 @@ async def test_guests_desktops_cannot_reach_the_keyring(login_home, login):
         assert last == "done"
         return set(ways)
 
-    async with login.keyring(), virtual_display(320, 200) as display:
+    async with login.keyring():
         remember_passphrase(login_home, PHRASE)
         assert reached([]) == {"bus", "abstract", "control", "files", "writable", "passphrase"}
-        # It shares the owner's network, and with it a bus that has an abstract address.
-        assert reached(bubblewrap.wrap_with_owners_files(login_home.path)) == {"abstract"}
-        second_keyring = [*bubblewrap.wrap_with_owners_files(login_home.path), "dbus-run-session", "--", *LIST_KEYRINGS]
-        listed = subprocess.run(second_keyring, capture_output=True, text=True, timeout=120, check=True).stdout
-        assert ("collection/session" in listed, "collection/login" in listed) == (True, False)
-        strict = bubblewrap.wrap_command(
-            display, Path(authority()), None, None, bubblewrap.private_folders(login_home.path)
-        )
-        assert reached(strict) == ({"abstract"} if available_barrier() is SocketBarrier.NONE else set())
+        secrets = private_paths(login_home.path)
+        async with open_enclosure(SandboxPlan(WITH_OWNERS_FILES, secrets, transfers=login.folder), print) as enclosure:
+            assert reached(enclosure.program_command()) == set()
+            second_keyring = [*enclosure.program_command(), "dbus-run-session", "--", *LIST_KEYRINGS]
+            listed = subprocess.run(second_keyring, capture_output=True, text=True, timeout=120, check=True).stdout
+            assert ("collection/session" in listed, "collection/login" in listed) == (True, False)
+        async with open_enclosure(SandboxPlan(ISOLATED, secrets), print) as enclosure:
+            assert reached(enclosure.program_command()) == set()
         if os.geteuid() == 0:  # only root can become another account
             assert reached(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]) == set()

@@ -97,7 +97,7 @@ async def test_a_node_without_a_display_explains_it(tmp_path: Path, monkeypatch:
         await signed_in(client, accounts)
         record, share = [(await client.get(path)).text for path in FORMS[:2]]
         assert ("started without a display" in record, "Start recording" in record) == (True, False)
-        assert ('value="fresh" checked' in share, 'value="screen"' in share) == (True, False)
+        assert ('value="isolated" checked' in share, 'value="screen"' in share) == (True, False)
         monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
         for path in FORMS[:2]:
             page = (await client.get(path)).text

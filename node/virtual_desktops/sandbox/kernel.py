@@ -1,0 +1,54 @@
+"""The calls of the C library and of Linux that Python lacks. Source: landlock(7)."""
+
+import ctypes
+import os
+import struct
+from pathlib import Path
+from typing import Any, Final
+
+_APPARMOR: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
+_CREATE_RULESET: Final = 444
+_RESTRICT_SELF: Final = 446
+_ASK_VERSION: Final = 1
+_SCOPES_SINCE: Final = 6
+"""The version of Landlock in Linux 6.12."""
+_SCOPE_ABSTRACT_SOCKETS: Final = 1
+_NO_NEW_PRIVILEGES: Final = 38
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+
+
+def call(function: str, *arguments: Any) -> int:
+    """Call a function of the C library, and return its result. Raises OSError."""
+    words = (ctypes.c_long(argument) if isinstance(argument, int) else argument for argument in arguments)
+    result: int = _LIBC[function](*words)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
+
+
+def can_scope_sockets() -> bool:
+    """Return whether `scope_sockets` works on this kernel."""
+    try:
+        return call("syscall", _CREATE_RULESET, None, 0, _ASK_VERSION) >= _SCOPES_SINCE
+    except OSError:
+        return False
+
+
+def scope_sockets() -> None:
+    """Keep this process and its descendants from the abstract Unix sockets of all others. Raises OSError.
+
+    These sockets have no file that a sandbox could hide. The owner's X server listens on one, and usually admits every
+    process with the owner's user ID.
+    """
+    attributes = struct.pack("QQQ", 0, 0, _SCOPE_ABSTRACT_SOCKETS)
+    ruleset = call("syscall", _CREATE_RULESET, attributes, len(attributes), 0)
+    call("prctl", _NO_NEW_PRIVILEGES, 1, 0, 0, 0)
+    call("syscall", _RESTRICT_SELF, ruleset, 0)
+
+
+def is_restricted_by_apparmor() -> bool:
+    """Return whether only programs with an AppArmor profile may use user namespaces, as on Ubuntu."""
+    try:
+        return _APPARMOR.read_bytes().strip() == b"1"
+    except OSError:
+        return False
