@@ -97,8 +97,9 @@ def make_parser() -> argparse.ArgumentParser:
         "--products",
         nargs="+",
         metavar="PRODUCT",
-        help="session: measure only these of lucid, 0.5.0, 0.4.0, 0.3.0, 7bd35fb, xrdp, xpra, tigervnc, freerdp, "
-        "novnc; link, for share: only these of lucid, lucid-one (one circuit), 0.5.0, 0.5.0-one, novnc, selkies",
+        help="session: measure only these of lucid, enclosed, 0.7.0, 0.5.0, 0.4.0, 0.3.0, 7bd35fb, xrdp, xpra, "
+        "tigervnc, freerdp, novnc; link, for share: only these of lucid, lucid-one (one circuit), 0.5.0, 0.5.0-one, "
+        "novnc, selkies",
     )
     parser.add_argument(
         "--workloads",

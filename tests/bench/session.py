@@ -44,7 +44,7 @@ from tests.bench.remotes import (
     save_screen,
     share_x_cookie,
 )
-from tests.bench.sharing import LUCID, OLDER_RELEASES, RELEASE
+from tests.bench.sharing import ENCLOSED, LUCID, OLDER_RELEASES, RELEASE
 
 MBIT: Final = 4
 RTTS: Final = (0, 300, 700)
@@ -334,7 +334,7 @@ def main(
 ) -> None:
     """Measure and print all products, or those whose name starts with an entry of `only` or `products`."""
     only = [*only, *products]
-    offered = (LUCID, RELEASE, *peers(mbit or MBIT), NOVNC, *(OLDER_RELEASES if only else ()))
+    offered = (LUCID, RELEASE, *peers(mbit or MBIT), NOVNC, *((ENCLOSED, *OLDER_RELEASES) if only else ()))
     names = [remote.name.lower() for remote in offered]
     if unknown := [prefix for prefix in only if not any(name.startswith(prefix.lower()) for name in names)]:
         sys.exit(f"there is no product {unknown[0]}: choose from {', '.join(names)}")

@@ -25,6 +25,9 @@ from node.home.data_directory import Home
 from node.sharing.invitation import Invitation, read
 from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageKind, SharingMessageReader
 from node.testbed.cli_runner import command
+from node.virtual_desktops.sandbox.contents import ISOLATED, DesktopNetwork
+from node.virtual_desktops.sandbox.enclosure import open_enclosure
+from node.virtual_desktops.sandbox.mounts import SandboxPlan
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from pipeline.proofs.manifest import consent
@@ -110,13 +113,25 @@ async def _connect_guest(folder: Path, node: NodeId) -> trio.SocketStream:
 
 
 @asynccontextmanager
-async def _shared(folder: Path, size: Size, prefix: Sequence[str] = ()) -> AsyncIterator[Host]:
+async def _enclosed_display(width: int, height: int) -> AsyncIterator[str]:
+    async with (
+        open_enclosure(SandboxPlan(ISOLATED, (), DesktopNetwork.NONE), print) as enclosure,
+        virtual_display(width, height, enclosure=enclosure) as display,
+    ):
+        yield display
+
+
+@asynccontextmanager
+async def _shared(
+    folder: Path, size: Size, prefix: Sequence[str] = (), *, is_enclosed: bool = False
+) -> AsyncIterator[Host]:
     reading, writing = os.pipe()
     keys = KeyPair.from_seed(os.urandom(32))
     homes = Homes(folder, rules=1)  # which every release can read
     with redirect_stdout(io.StringIO()) as unread, redirect_stderr(unread):
         homes.make([0, 1])
-    async with homes.daemon(0), homes.daemon(1), virtual_display(*size) as display:
+    start_display = _enclosed_display if is_enclosed else virtual_display
+    async with homes.daemon(0), homes.daemon(1), start_display(*size) as display:
         home = Home(homes.path(1))
         await homes.met([0, 1])
         words = ["share", "--display", display, "--allow", "keyboard", "--allow", "mouse"]
@@ -146,7 +161,10 @@ async def _shared_by_release(commit: str, folder: Path, size: Size) -> AsyncIter
 
 LUCID = Remote("Lucid", ("Xvfb", "setpriv"), _shared)
 RELEASE = Remote("0.5.0", LUCID.programs, partial(_shared_by_release, "b153a452"))
+ENCLOSED = Remote("enclosed", (*LUCID.programs, "bwrap"), partial(_shared, is_enclosed=True))
+"""Lucid with the X server in an enclosure, as on a virtual desktop."""
 OLDER_RELEASES = (
+    Remote("0.7.0", LUCID.programs, partial(_shared_by_release, "684557a2")),
     Remote("0.4.0", LUCID.programs, partial(_shared_by_release, "38064ca7")),
     Remote("0.3.0", LUCID.programs, partial(_shared_by_release, "c0da4dcd")),
     Remote("7bd35fb", LUCID.programs, partial(_shared_by_release, "7bd35fb")),

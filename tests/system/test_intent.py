@@ -294,7 +294,7 @@ async def test_pause_disconnects_rdp_client_and_reports_reason(folder, walls):
         two_nodes(folder) as (owner, guest, _),
         virtual_display(1100, 800) as display,
         window_manager(display),
-        program(owner, "share", "--rdp", "--allow", "keyboard") as sharing,
+        program(owner, "share", "--rdp", "--allow", "keyboard", HOME=str(folder)) as sharing,
     ):
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
         async with program(guest, "connect", invitation, "--rdp") as visit:

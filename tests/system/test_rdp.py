@@ -13,6 +13,7 @@ from node.network_spec.network_file import Carrier
 from node.sharing.clipboards.x11_clipboard import X11Clipboard
 from node.testbed.devnet import devnet
 from node.virtual_desktops.x_server import virtual_display
+from tests.costs import ROOT
 from tests.system.homes import connected, typed
 from tests.system.programs import Program, program
 from tests.system.rdp_guest import GuestScreen
@@ -105,7 +106,9 @@ async def test_rdp_session_enforces_rights_and_records_guest_signature(
             await connected(net)
             owner, guest = net.nodes[1], net.nodes[2]
             eyes = GuestScreen(display, folder)
-            async with program(owner.home.path, "share", "--rdp", "--allow", "keyboard") as sharing:
+            # The desktop has its own /tmp, where both this directory and the checkout may be.
+            words = "share", "--rdp", "--allow", "keyboard", "--files", str(ROOT)
+            async with program(owner.home.path, *words, HOME=name) as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
                 async with program(guest.home.path, "connect", invitation, "--rdp") as visiting:
                     freerdp = (await visiting.until(f"{FREERDP} /v:")).split()

@@ -134,7 +134,8 @@ async def test_guest_cannot_reach_control_sockets_unless_the_owner_chose_that(
     control.add("call", answer)
     async with trio.open_nursery() as nursery:
         await nursery.start(control.serve)
-        request = ShareRequest(fresh=(640, 400), no_sandbox=case == "no sandbox")
+        # The checkout may be in /tmp, of which the desktop gets only what is named.
+        request = ShareRequest(fresh=(640, 400), files=Path.cwd(), no_sandbox=case == "no sandbox")
         async with AsyncExitStack() as stack:
             await start_desktop(Home(home), request, owner, stack, None)
             said = await awaited("the caller's outcome", lambda: outcome.exists() and outcome.read_text())
