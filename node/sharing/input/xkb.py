@@ -11,9 +11,9 @@ from Xlib.protocol import rq
 
 from node.sharing.input.keysyms import canonical
 from pipeline.sources.x11.display import NoDisplayError
+from pipeline.sources.x11.x11_requests import use_xkb
 
 CORE_KEYBOARD: Final = 0x100
-_USE_EXTENSION = 0
 _GET_STATE = 4
 _LATCH_LOCK_STATE = 5
 _GET_MAP = 8
@@ -128,10 +128,9 @@ class Xkb:
 
     def __init__(self, connection: Any) -> None:
         """Initialise the extension. Raises NoDisplayError if it is missing."""
-        if (extension := connection.query_extension("XKEYBOARD")) is None:
+        if (opcode := use_xkb(connection)) is None:
             raise NoDisplayError("this X server has no XKEYBOARD extension, which typing requires: use Xorg or --fresh")
-        self._to = {"display": connection.display, "opcode": extension.major_opcode}
-        self._query(_USE_EXTENSION, struct.pack("=HH", 1, 0)).reply()
+        self._to = {"display": connection.display, "opcode": opcode}
 
     def snapshot(self) -> KeyboardSnapshot:
         """Fetch the keyboard's layout and state in one round trip, because every key needs them."""

@@ -44,6 +44,7 @@ from pipeline.sources.x11.monitors import is_xwayland
 from pipeline.sources.x11.properties import title as title_of
 from pipeline.sources.x11.selection import has_identity
 from pipeline.sources.x11.stacking import WindowTracker
+from pipeline.sources.x11.x11_requests import use_xkb
 from pipeline.stream import Gap, Piece
 
 TEXT_MAX: Final = 256
@@ -372,6 +373,9 @@ def _watch_keys(control: Any, keys: Any, hearing: _AuditSender, ready: Callable[
         "client_started": False,
         "client_died": False,
     }
+    # Only clients without XKB are told of a new keymap. If X.Org writes such an event to this connection while it has
+    # recorded data for it, it releases one output buffer twice, and later crashes.
+    use_xkb(keys)
     context = control.record_create_context(0, [record.AllClients], [wanted])
     control.sync()  # the server must know the context before the other connection enables it
     event_field = rq.EventField(None)

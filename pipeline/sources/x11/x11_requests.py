@@ -1,6 +1,6 @@
-"""The X requests that python-xlib does not define: shared memory images, and the rectangles of a region.
+"""The X requests that python-xlib does not define: shared memory images, the rectangles of a region, and XKB's start.
 
-Source: xorgproto, shm.xml (MIT-SHM 1.2) and fixesproto.txt (XFIXES 2).
+Source: xorgproto, shm.xml (MIT-SHM 1.2) and fixesproto.txt (XFIXES 2); The X Keyboard Extension.
 """
 
 import socket
@@ -51,6 +51,20 @@ class _CreateRegion(rq.Request):  # type: ignore[misc]
 class _FetchRegion(rq.ReplyRequest):  # type: ignore[misc]
     _request = _request_layout(19, rq.Card32("region"))
     _reply = _reply_layout(rq.Binary("content"))
+
+
+class _XkbUseExtension(rq.ReplyRequest):  # type: ignore[misc]
+    _request = _request_layout(0, rq.Card16("major"), rq.Card16("minor"))
+    _reply = _reply_layout(rq.Pad(24))
+
+
+def use_xkb(connection: Any) -> int | None:
+    """Make a connection a client of the keyboard extension, and return its opcode, or None if the server lacks it."""
+    if (extension := connection.query_extension("XKEYBOARD")) is None:
+        return None
+    _XkbUseExtension(display=connection.display, opcode=extension.major_opcode, major=1, minor=0)
+    opcode: int = extension.major_opcode
+    return opcode
 
 
 class SharedSegment:
