@@ -144,7 +144,7 @@ class _IsolatedDisplay(xlib._BaseDisplay):  # type: ignore[misc]
 xlib._BaseDisplay = _IsolatedDisplay
 
 
-def _get_bounded_property(window: Any, name: int, kind: int, _size_hint: int = 0) -> Any:
+def _get_bounded_property(window: Any, name: int, kind: int, sizehint: int = 0) -> Any:  # noqa: ARG001
     return window.get_property(name, kind, 0, PROPERTY_BYTES_MAX // 4)
 
 

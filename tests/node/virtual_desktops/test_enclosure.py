@@ -80,7 +80,7 @@ async def test_recorder_finds_a_windows_process_and_reads_only_the_start_of_its_
             window = connection.screen().root.create_window(0, 0, 1, 1, 0, X.CopyFromParent)
             for _ in range(10 * PROPERTY_BYTES_MAX // 60_000):
                 window.change_property(Xatom.WM_NAME, Xatom.STRING, 8, b"x" * 60_000, X.PropModeAppend)
-            assert title(connection, window) == "x" * PROPERTY_BYTES_MAX
+            assert title(connection, window) == window.get_wm_name() == "x" * PROPERTY_BYTES_MAX
 
 
 async def use_up_the_budget():
