@@ -58,8 +58,8 @@ class DesktopDescription:
     """The socket on which a desktop with one application offers to run it."""
     failing: str = ""
     """A file that exists while the failed session waits for its next attempt."""
-    enclosed: _Flag = False
-    """Whether its X server runs in an enclosure, as that of a sandbox of 0.7.0 or earlier does not."""
+    network: Annotated[str | None, AsText(str, str)] = None
+    """The DesktopNetwork of its sandbox. A desktop without one names none, and nor does one of 0.7.0 or earlier."""
     attended: _Flag = field(default=False, compare=False)
     """Whether another process is connected."""
 

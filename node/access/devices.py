@@ -86,6 +86,10 @@ class DeviceDesktop:
         """Whether there is a virtual desktop, and it runs in a sandbox."""
         return self.is_sandboxed and self.choice is not DesktopChoice.LOGIN
 
+    def forbids(self, network: str | None) -> bool:
+        """Return whether a desktop that runs with a network reaches more than this one may. None stands for `host`."""
+        return DesktopNetwork(self.network).is_narrower_than(DesktopNetwork(network or DesktopNetwork.HOST))
+
 
 @dataclass(frozen=True, slots=True)
 class AccessDevice:
@@ -242,7 +246,7 @@ def change_refusal(signed_in: AccessDevice, current: AccessDevice) -> str:
         or (signed_in.is_owner and not current.is_owner)
         or (current.needs_admission and not signed_in.needs_admission)
         or current.desktop.application != signed_in.desktop.application
-        or DesktopNetwork(current.desktop.network).is_narrower_than(DesktopNetwork(signed_in.desktop.network))
+        or current.desktop.forbids(signed_in.desktop.network)
     )
     return "the machine's owner has changed what this device may do: sign in again" if is_restricted else ""
 

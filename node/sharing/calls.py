@@ -82,6 +82,8 @@ class DesktopRow(TypedDict):
     policy: NotRequired[Annotated[list[str], "The policy in words."]]
     display: NotRequired[str | None]
     window: NotRequired[Annotated[bool, "Whether a single window is shared."]]
+    desktop: NotRequired[Annotated[str, "For a desktop that `share` has started: `isolated`, or `fresh` with files."]]
+    network: NotRequired[Annotated[str, "With `desktop`: the value of `--network` that applies."]]
 
 
 class DesktopList(TypedDict):

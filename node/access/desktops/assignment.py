@@ -21,7 +21,6 @@ from node.appliance.service import served_home
 from node.exits import UnavailableError
 from node.files.failures import activity_for, reporting_failure
 from node.home.data_directory import Home
-from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from pipeline.child_channel import ChildChannel
 from pipeline.programs import python_command
 
@@ -46,13 +45,16 @@ class _RunningDesktop:
 
     @property
     def is_unprotected(self) -> bool:
-        return (
-            self.description is not None and self.description.kind.startswith(":1:") and not self.description.enclosed
-        )
+        return self.description is not None and self.description.kind.startswith(":1:") and not self.description.network
+
+    def reaches_too_far(self, device: AccessDevice) -> bool:
+        return self.description is not None and device.desktop.forbids(self.description.network)
 
     def suits(self, device: AccessDevice, kind: str) -> bool:
         """Return whether it is usable, and of the kind that a device should get but for a command that may stay."""
         if self.scope.cancel_called or not (self.description and os.path.exists(self.description.XAUTHORITY)):
+            return False
+        if self.reaches_too_far(device):
             return False
         has_same_reach = self.description.kind.split(":")[:2] == kind.split(":")[:2]
         return self.description.kind == kind or (
@@ -134,6 +136,10 @@ class VirtualDesktops:
                 await _end_through(channel)
                 self._temporary.pop(channel, None)
 
+    def reaches_too_far(self, device: AccessDevice) -> bool:
+        """Return whether a device's desktop is running with a wider network than the device may now have."""
+        return device.id in self._running and self._running[device.id].reaches_too_far(device)
+
     def end(self, device: str) -> None:
         """Begin to end a device's desktop and all of its programs."""
         if desktop := self._running.get(device):
@@ -147,8 +153,7 @@ class VirtualDesktops:
 
     def _order(self, device: str, desktop: DeviceDesktop) -> DesktopOrder:
         # A desktop may be replaced when its kind changes, so this text must stay the same in later releases.
-        network = "" if desktop.network == DesktopNetwork.HOST else f" {desktop.network}"
-        kind = f"{desktop.account}:{desktop.is_sandboxed:d}{network}:{desktop.session}"
+        kind = f"{desktop.account}:{desktop.is_sandboxed:d}:{desktop.session}"
         hidden = self._hidden and os.path.abspath(self._hidden)
         return DesktopOrder(device, desktop, hidden, kind)
 

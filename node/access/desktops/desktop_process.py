@@ -101,7 +101,8 @@ async def _show(home: Home, channel: ChildChannel, order: DesktopOrder, lifetime
             if not desktop.session:
                 nursery.start_soon(virtual_desktop.maximise_terminal, display)
                 await _wait_for_terminal(display, failing)
-        description = DesktopDescription(display, cookies, wall_ms(), order.kind, application, failing, bool(enclosure))
+        network = desktop.network if desktop.is_sandboxed else None
+        description = DesktopDescription(display, cookies, wall_ms(), order.kind, application, failing, network)
         await lifetime.serve(channel, description)
         nursery.cancel_scope.cancel()
 

@@ -133,7 +133,7 @@ class DesktopLifetime:
         with suppress(CommandError, OSError):
             record = load_record(self._home)
             self._device = record.get(self._order.device) if record else None
-            if self._device is None:
+            if self._device is None or self._device.desktop.forbids(self._order.desktop.network):
                 return False
         if is_withdrawn(self._home, self._order.device):
             return False

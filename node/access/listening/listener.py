@@ -133,7 +133,9 @@ class AccessListener:
             elif record and (current := record.get(visit.device.id)):
                 visit.apply_change(current)
         for device in self.desktops.devices:
-            if refusal(device) and not self.problem and not self.visits.is_sealing(device):
+            current = record.get(device) if record else None
+            must_end = refusal(device) or (current and self.desktops.reaches_too_far(current))
+            if must_end and not self.problem and not self.visits.is_sealing(device):
                 self.desktops.end(device)
         if record is not None:
             note_expiries(self._home, record, now)

@@ -118,6 +118,8 @@ class ChangedDevice(AddedDevice):
     """Whether its desktop is still running with the former settings."""
     loses_desktop: bool = False
     """Whether its next visit replaces that desktop."""
+    ends_desktop: bool = False
+    """Whether it has lost a part of its network, which closes the programs of a running desktop."""
     visit: Literal["ended", "continues"] | None = None
     """What has become of its running visit, if it had one."""
     problem: str = ""
@@ -149,6 +151,7 @@ def change_device(home: Home, name: str, change: DeviceChange) -> ChangedDevice:
         editor.put(device)
     password, totp_secret = (new.password, new.totp_secret) if new else ("", "")
     changed = ChangedDevice(device, editor.record.link(device), password, totp_secret)
+    changed = replace(changed, ends_desktop=device.desktop.forbids(before.desktop.network))
     try:
         listener = apply_changes(home)
     except UnavailableError as error:
@@ -157,12 +160,10 @@ def change_device(home: Home, name: str, change: DeviceChange) -> ChangedDevice:
         return changed
     if was_visiting:
         changed = replace(changed, visit="continues" if device.id in listener["visits"] else "ended")
-    if device.id not in listener["desktops"] or device.id in listener.get("failing", ()):
+    if changed.ends_desktop or device.id not in listener["desktops"] or device.id in listener.get("failing", ()):
         return changed
     has_new_command = bool(device.desktop.application) or device.desktop.session != before.desktop.session
-    loses_desktop = (
-        has_new_command and not keeps_former_desktop(device)
-    ) or device.desktop.network != before.desktop.network
+    loses_desktop = has_new_command and not keeps_former_desktop(device)
     return replace(changed, needs_restart=device.desktop != before.desktop, loses_desktop=loses_desktop)
 
 

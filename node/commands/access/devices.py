@@ -218,10 +218,12 @@ def run_change(args: argparse.Namespace, home: Home, console: Console) -> int:
     if changed.visit == "ended" and device.desktop.application:
         console.say(WORK_LOST)
     secrets = print_secrets(console, changed)
-    if changed.loses_desktop:
+    if changed.ends_desktop:
+        console.say("If its desktop is running, that ends with its programs, because they have the wider network.")
+    elif changed.loses_desktop:
         console.say(
-            "Its next visit closes the programs of a desktop that was started with another command or network.",
-            "If they have unsaved work, change that back until that is saved.",
+            "Its next visit closes the programs of a desktop that was started with another command.",
+            "If they have unsaved work, change the command back until that is saved.",
         )
     elif changed.needs_restart:
         console.say(f"Its desktop runs as before, until `lucid-node access restart {shell_word(device.name)}`.")

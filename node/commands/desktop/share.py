@@ -124,7 +124,7 @@ def define_share(parser: CommandParser) -> None:
     parser.add_argument(
         "--no-sandbox",
         action="store_true",
-        help="run the new desktop without its sandbox, to administer this machine; "
+        help="run the new desktop without its sandbox and with your files, also for --app, to administer this machine; "
         "a guest with the keyboard can then also run your `lucid-node` commands",
     )
     parser.add_argument(

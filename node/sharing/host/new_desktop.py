@@ -63,7 +63,8 @@ async def start_desktop(
         trace = await stack.enter_async_context(desktop)
     observer.say(_describe(enclosure))
     transfers = enclosure.plan.transfers if enclosure and request.is_isolated else None
-    return SharedDisplay(name, rdp, resizer, trace, application, transfers)
+    network = enclosure.plan.network if enclosure else DesktopNetwork.HOST
+    return SharedDisplay(name, rdp, resizer, trace, application, transfers, network)
 
 
 async def _enclose(
@@ -110,7 +111,7 @@ def _describe(enclosure: Enclosure | None) -> str:
         return f"{_SEPARATE} {_AS_OWNER}"
     plan, network = enclosure.plan, f"They get {describe_network(enclosure.plan.network)}."
     if plan.contents.has_owners_files:
-        return f"{_SEPARATE} {_AS_OWNER} That is no barrier against a hostile guest, as --isolated is. {network}"
+        return f"{_SEPARATE} {_AS_OWNER} Unlike --isolated, that is no barrier against a hostile guest. {network}"
     return (
         f"{_SEPARATE} In its sandbox, ~/Transfers is {plan.transfers}. "
         f"Its programs can access no other file of yours. {network}"

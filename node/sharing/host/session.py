@@ -53,7 +53,7 @@ from node.sharing.reconnecting.exchanges import ReconnectEndpoint
 from node.transport.command_tor import CommandTor
 from node.virtual_desktops.application.supervision import SoleApplication, supervise
 from node.virtual_desktops.resizing import DisplayResizer
-from node.virtual_desktops.sandbox.contents import GUEST_TRANSFERS
+from node.virtual_desktops.sandbox.contents import GUEST_TRANSFERS, DesktopNetwork
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase
 from pipeline.child import child
@@ -82,6 +82,13 @@ class SharedDisplay:
     application: SoleApplication | None = None
     transfers: Path | None = None
     """The directory for uploads and downloads that its sandbox shows."""
+    network: DesktopNetwork | None = None
+    """What the programs of a desktop that was started for this session can connect to."""
+
+    @property
+    def reach(self) -> tuple[str, str] | None:
+        """The kind and the network of such a desktop."""
+        return ("isolated" if self.transfers else "fresh", self.network.value) if self.network else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,10 +258,8 @@ class SharingHost:
         if self._links is None:
             await nursery.start(accept_guests, self._reconnect.serve, folder / AGAIN)
             nursery.start_soon(self._publish_address)
-        is_window = bool(context.request.window)
-        await nursery.start(
-            serve_owner, context.home, self._commands, folder / OWNER, context.display.name, is_window, self._unused
-        )
+        shown = context.display.name, bool(context.request.window), self._unused, context.display.reach
+        await nursery.start(serve_owner, context.home, self._commands, folder / OWNER, *shown)
         nursery.start_soon(self._reconnect.watch, desktop.end)
         nursery.start_soon(desktop.monitor_guests)
         nursery.start_soon(desktop.share_clipboard, self._files.set_copied_image)

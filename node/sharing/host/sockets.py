@@ -63,13 +63,20 @@ async def serve_owner(
     display: str,
     is_window: bool,
     unused: Callable[[], list[InvitationText]],
+    reach: tuple[str, str] | None = None,
     *,
     task_status: trio.TaskStatus[None],
 ) -> None:
-    """Serve the control socket for `lucid-node shares`, and for the daemon, which relays the web UI's commands."""
+    """Serve the control socket for `lucid-node shares`, and for the daemon, which relays the web UI's commands.
+
+    `reach` is the kind and the network of a desktop that was started for this session.
+    """
 
     async def describe(_request: Request[NoFields]) -> DesktopRow:
-        return {**commands.to_json(), "display": display, "window": is_window}
+        row: DesktopRow = {**commands.to_json(), "display": display, "window": is_window}
+        if reach:
+            row["desktop"], row["network"] = reach
+        return row
 
     async def obey(request: Request[DeskArguments]) -> DeskResult:
         return await commands.execute(command_from_args(request.args), is_relayed=True)

@@ -167,18 +167,21 @@ async def test_pasted_file_has_the_path_at_which_the_sandbox_shows_it(spaced_hom
         assert await guest.runs(f"ls {pasted} >seen 2>&1", output) == "/media/transfers/report\n"
 
 
-async def test_narrower_network_ends_the_visit_and_replaces_the_desktop(spaced_home):
+async def test_narrower_network_ends_the_visit_and_the_desktop_and_a_wider_one_neither(spaced_home):
     added = add(spaced_home)
-    output = desktop_files(spaced_home, added.device.id) / "home" / "seen"
+    output = desktop_files(spaced_home, added.device.id) / "home" / "tried"
     async with running(spaced_home) as machine:
         async with machine.connected(await machine.sign_in(added)) as guest:
             assert machine.listener.desktops.unprotected == []
-            change_device(spaced_home, "laptop", DeviceChange(network="none"))
+            assert change_device(spaced_home, "laptop", DeviceChange(network="none")).ends_desktop
             machine.listener.apply()
             assert b"has changed what this device may do" in await guest.until(Kind.NO)
+        await awaited("end of the desktop", lambda: machine.listener.apply() and not machine.listener.desktops.devices)
         async with machine.connected(await machine.sign_in(added)) as guest:
+            assert not change_device(spaced_home, "laptop", DeviceChange(network="host")).ends_desktop
+            machine.listener.apply()
             gateway = f"echo >/dev/tcp/127.0.0.1/{machine.listener.port}"
-            assert await guest.runs(f"{gateway} || echo refused >tried", output.with_name("tried")) == "refused\n"
+            assert await guest.runs(f"{gateway} || echo refused >tried", output) == "refused\n"
 
 
 async def test_nobody_gets_in_if_the_visit_cannot_be_recorded(spaced_home):
