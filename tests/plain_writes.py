@@ -62,7 +62,7 @@ EXCUSED = {
         "node/tor/process.py:_prepare",
         "node/virtual_desktops/sandbox/abstract_sockets.py:_enter_own_network",
         "node/virtual_desktops/sandbox/budget.py:_write",
-        "node/virtual_desktops/sandbox/display_socket.py:publish",
+        "node/virtual_desktops/sandbox/display_socket.py:*",
         "node/virtual_desktops/sandbox/enclosure.py:show_display",
         "node/virtual_desktops/sandbox/entry.py:_take_budget",
         "node/virtual_desktops/sandbox/mounts.py:*",

@@ -46,6 +46,7 @@ RULES = {
             "node/alerts/desktop.py",  # it writes a state file, and reads nothing from the launcher that it starts
             "node/backup/upkeep_jobs.py",  # its answer to a daemon of 0.4.0
             "node/testbed/sandbox/__main__.py",  # the details of a sandbox for tests
+            "node/virtual_desktops/sandbox/enclosure.py",  # its child is bubblewrap, which has its own format
             "pipeline/sources/screen.py",  # the answer to a probe, in a released form of varying length
         },
         [

@@ -32,6 +32,7 @@ from node.sharing.links.link import SECRET_BYTES
 from node.sharing.links.sign_in_messages import encode_ticket, read_ticket
 from node.sharing.protocol import SharingMessageKind
 from node.store import Put
+from node.virtual_desktops.sandbox.kernel import can_scope_sockets
 from node.wallet.child_keys import offer_keys
 from node.wallet.passphrases import unlock
 from node.wallet.vault import seal_vault
@@ -208,6 +209,12 @@ async def test_desktop_reports_its_failure(home):
         reply = await desktop.receive()
     assert UnavailableError(reply["error"], reply.get("error_id"), **reply.get("error_values", {})).error_id is None
     assert ("absent is not installed" in reply["error"], "DISPLAY" in reply) == (True, False)
+
+
+async def test_released_desktop_can_restart_its_session():
+    barrier = "landlock" if can_scope_sockets() else "none"
+    words = command("node.virtual_desktops.sandbox.abstract_sockets", barrier, "echo", "started")
+    assert (await trio.run_process(words, capture_stdout=True)).stdout == b"started\n"
 
 
 async def test_listener_adopts_and_ends_a_released_desktop(home):

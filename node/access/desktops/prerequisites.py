@@ -10,7 +10,7 @@ from node.virtual_desktops.application.command import check_application
 from node.virtual_desktops.application.layout import check_layout
 from node.virtual_desktops.desktop import session_command
 from node.virtual_desktops.sandbox.contents import DesktopNetwork
-from node.virtual_desktops.sandbox.enclosure import enclosure_problem
+from node.virtual_desktops.sandbox.enclosure import NoSandboxError, check_enclosure
 from pipeline.system_packages import install_command
 
 
@@ -21,8 +21,11 @@ def check_programs(desktop: DeviceDesktop) -> None:
     needed = {"Xvfb": "xvfb"} | ({"bwrap": "bubblewrap"} if desktop.is_sandboxed else {})
     if missing := [package for program, package in needed.items() if shutil.which(program) is None]:
         raise UnavailableError(f"a virtual desktop needs more packages: {install_command(' '.join(missing))}")
-    if desktop.is_sandboxed and (problem := enclosure_problem(DesktopNetwork(desktop.network))):
-        raise sandbox_refusal(problem)
+    if desktop.is_sandboxed:
+        try:
+            check_enclosure(DesktopNetwork(desktop.network))
+        except NoSandboxError as error:
+            raise sandbox_refusal(str(error)) from error
     if desktop.layout:
         check_layout(desktop.layout)
     if desktop.application:

@@ -2,6 +2,7 @@
 
 import os
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -18,10 +19,10 @@ from node.virtual_desktops.application.supervision import SoleApplication
 from node.virtual_desktops.desktop import fresh_desktop, prepare_session
 from node.virtual_desktops.resizing import FRESH_SIZE, resizable_display
 from node.virtual_desktops.sandbox.contents import ISOLATED, WITH_OWNERS_FILES, DesktopNetwork
-from node.virtual_desktops.sandbox.enclosure import Enclosure, NoSandboxError, open_enclosure
+from node.virtual_desktops.sandbox.enclosure import Enclosure, NoNetworkError, NoSandboxError, open_enclosure
 from node.virtual_desktops.sandbox.guest_folders import check_transfers, guest_folders
 from node.virtual_desktops.sandbox.mounts import SandboxPlan, private_paths
-from node.virtual_desktops.sandbox.network import describe_network, network_problem
+from node.virtual_desktops.sandbox.network import describe_network
 from node.virtual_desktops.x_server import virtual_display, virtual_speaker
 from pipeline.sources.activity.audit_trace import DesktopTrace
 
@@ -70,16 +71,22 @@ async def start_desktop(
 async def _enclose(
     request: ShareRequest, secrets: list[Path], observer: ShareObserver, stack: AsyncExitStack
 ) -> Enclosure | None:
-    """Return the desktop's enclosure. Only one that promises nothing but the default may do without."""
+    """Return the desktop's enclosure. Only one with the owner's files and no chosen network may do with less."""
     if request.no_sandbox:
         observer.warn(NO_SANDBOX)
         return None
-    is_promised = request.is_isolated or request.network not in {None, DesktopNetwork.HOST}
     plan = _plan(request, secrets, observer, stack)
     try:
-        return await stack.enter_async_context(open_enclosure(plan, observer.warn))
+        try:
+            return await stack.enter_async_context(open_enclosure(plan, observer.warn))
+        except NoNetworkError as error:
+            if request.is_isolated or request.network:
+                raise
+            observer.warn(f"This desktop has no network: {error}")
+        offline = replace(plan, network=DesktopNetwork.NONE)
+        return await stack.enter_async_context(open_enclosure(offline, observer.warn))
     except NoSandboxError as error:
-        if is_promised:
+        if request.is_isolated or request.network:
             raise UnavailableError(
                 f"the desktop's sandbox cannot be built, so nothing is shared: {error}. "
                 "With --no-sandbox, guests get your files, your keys and your programs instead"
@@ -97,9 +104,6 @@ def _plan(request: ShareRequest, secrets: list[Path], observer: ShareObserver, s
         check_transfers(named, secrets)
         folders = stack.enter_context(guest_folders(named, observer.say))
         return SandboxPlan(ISOLATED, secrets, network, folders.home, folders.transfers)
-    if request.network is None and (problem := network_problem(network)):
-        observer.warn(f"This desktop has no network: {problem}")
-        network = DesktopNetwork.NONE
     if named:
         with explain_os_errors(f"cannot create {named}"):
             os.makedirs(named, exist_ok=True)

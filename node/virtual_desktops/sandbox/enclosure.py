@@ -69,6 +69,10 @@ class NoSandboxError(UnavailableError):
     """An enclosure cannot be built. The message gives the cause and a fix."""
 
 
+class NoNetworkError(NoSandboxError):
+    """An enclosure cannot get the network that was asked for."""
+
+
 class Enclosure:
     """A running enclosure. Its commands are prefixes, which run what follows them inside."""
 
@@ -139,32 +143,36 @@ class Enclosure:
         return EntryOrder(holder=self._holder, namespaces=namespaces, limits=limits, oom_score=oom_score)
 
 
-def enclosure_problem(network: DesktopNetwork) -> str:
-    """Return what this machine lacks for an enclosure, with the remedy, or an empty string. It tries nothing."""
+def check_enclosure(network: DesktopNetwork) -> None:
+    """Raise NoSandboxError if this machine lacks something that an enclosure needs. It tries nothing."""
     if missing := missing_packages(PACKAGES):
-        return not_installed(missing.split()[0], missing)
-    return network_problem(network)
+        raise NoSandboxError(not_installed(missing.split()[0], missing))
+    if problem := network_problem(network):
+        raise NoNetworkError(problem)
 
 
 @asynccontextmanager
 async def open_enclosure(plan: SandboxPlan, warn: Callable[[str], None]) -> AsyncIterator[Enclosure]:
     """Run an empty enclosure in which a program has proved to start. Raises NoSandboxError."""
-    if problem := enclosure_problem(plan.network):
-        raise NoSandboxError(problem)
+    check_enclosure(plan.network)
     async with AsyncExitStack() as stack:
         try:
             budget = guest_budget()
             cgroup = stack.enter_context(budget_cgroup(budget))
             scratch = stack.enter_context(locked_directory("lucid-sandbox-"))
             holder = await _start_holder(plan, stack)
-            await stack.enter_async_context(connected(holder, plan.network, warn))
+            try:
+                await stack.enter_async_context(connected(holder, plan.network, warn))
+            except UnavailableError as error:
+                raise NoNetworkError(str(error)) from error
             enclosure = await trio.to_thread.run_sync(Enclosure, plan, holder, scratch, budget, cgroup)
             if failure := await start_failure(enclosure.program_command()):
                 raise _bubblewrap_error(failure)
+            # Root's programs need no user namespace, but the servers do.
+            if plan.stays_root and (failure := await start_failure(enclosure.server_command())):
+                raise _bubblewrap_error(failure)
         except OSError as error:
             raise NoSandboxError(f"its files cannot be prepared ({reason(error)})") from error
-        except UnavailableError as error:
-            raise NoSandboxError(str(error)) from error
         if plan.contents.has_owners_files and not can_guard_sockets():
             warn(_UNGUARDED)
         yield enclosure

@@ -4,8 +4,6 @@ import pytest
 
 from tests.node.virtual_desktops.profiles import check_beside_the_owner
 
-pytestmark = pytest.mark.system
-
 
 @pytest.mark.parametrize("is_isolated", [False, True])
 def test_writer_opens_on_the_guests_desktop_and_leaves_the_owners_profile(is_isolated):

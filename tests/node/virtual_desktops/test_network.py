@@ -93,7 +93,10 @@ async def test_old_kernel_refuses_a_desktop_that_could_reach_the_owners_display(
             await start_desktop(Home(tmp_path / "data"), ShareRequest(**options), Owner(), stack, None)
 
 
-async def test_old_kernel_gives_a_plain_fresh_desktop_no_network(old_kernel, tmp_path):
+@pytest.mark.parametrize("slirp", ["", "/bin/false"], ids=["missing", "failing"])
+async def test_old_kernel_gives_a_plain_fresh_desktop_no_network(slirp, old_kernel, tmp_path, monkeypatch):
+    monkeypatch.setattr(network, "_find", lambda _program: slirp)
+    monkeypatch.setattr(network, "_TUNNEL", os.devnull)
     async with AsyncExitStack() as stack:
         await start_desktop(Home(tmp_path / "data"), ShareRequest(fresh=True), owner := Owner(), stack, None)
     (warning,) = owner.warnings
