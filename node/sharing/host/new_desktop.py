@@ -1,13 +1,13 @@
-"""Starts the virtual desktop of `share`, and tells the owner what its programs can reach."""
+"""Starts the virtual desktop of `share`, and reports what its programs can reach."""
 
 import os
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from node.exits import UnavailableError, explain_os_errors
+from node.exits import UnavailableError
 from node.home.data_directory import Home, downloads
 from node.sharing.host.observer import ShareObserver
 from node.sharing.host.rdp_host import rdp_server
@@ -105,7 +105,7 @@ def _plan(request: ShareRequest, secrets: list[Path], observer: ShareObserver, s
         folders = stack.enter_context(guest_folders(named, observer.say))
         return SandboxPlan(ISOLATED, secrets, network, folders.home, folders.transfers)
     if named:
-        with explain_os_errors(f"cannot create {named}"):
+        with suppress(OSError):  # the owner learns of it when a transfer is allowed
             os.makedirs(named, exist_ok=True)
     return SandboxPlan(WITH_OWNERS_FILES, secrets, network, transfers=named or downloads())
 

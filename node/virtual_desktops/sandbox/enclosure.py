@@ -144,7 +144,7 @@ class Enclosure:
 
 
 def check_enclosure(network: DesktopNetwork) -> None:
-    """Raise NoSandboxError if this machine lacks something that an enclosure needs. It tries nothing."""
+    """Raise NoSandboxError if a requirement of an enclosure is missing. It starts nothing."""
     if missing := missing_packages(PACKAGES):
         raise NoSandboxError(not_installed(missing.split()[0], missing))
     if problem := network_problem(network):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import ClassVar, Final
+from typing import Final
 
 import trio
 
@@ -41,8 +41,6 @@ may have any size."""
 
 class SandboxStorage:
     """The space of one device's directory. All methods but `watch` block."""
-
-    _USAGE: ClassVar = "stores"
 
     def __init__(self, folder: Path, limit: int | None) -> None:
         self._folder = folder
@@ -80,17 +78,15 @@ class SandboxStorage:
         self._note_size(used)
         allowance = self._allowance(used)
         self._limit_files(max(allowance if used < allowance else 0, SMALL_FILE_BYTES))
-        if used >= self._limit:
-            cause = f"of {size(self._limit)}: delete files there, or run `lucid-node access change NAME --storage SIZE`"
-        else:
-            cause = "and the disk is nearly full: free some space"
         if used < allowance:
             self._full_at = None
         elif self._full_at is None:
             self._full_at = used
-            warn(f"the sandbox can save no large files, because it {self._USAGE} {size(used)} {cause}")
+            warn(f"the sandbox can save no large files, because {self._shortage(used)}")
         elif used > self._full_at + GRACE_BYTES:
-            raise UnavailableError(f"its programs were ended, because the sandbox has grown to {size(used)} {cause}")
+            raise UnavailableError(
+                f"its programs were ended, because the sandbox has grown although {self._shortage(used)}"
+            )
         return allowance - used
 
     async def watch(self, enforce: Callable[[], int]) -> None:
@@ -103,6 +99,12 @@ class SandboxStorage:
             with trio.move_on_after(MEASURE_S if room > 0 else _REST_FACTOR * POLL_S):
                 while abs(free - self._spare()) < max(room / 2, 1):  # noqa: ASYNC110 - free space can only be polled
                     await trio.sleep(POLL_S)
+
+    def _shortage(self, used: int) -> str:
+        if used < self._limit:
+            return "the disk is nearly full: free some space"
+        remedy = "delete files there, or run `lucid-node access change NAME --storage SIZE`"
+        return f"it stores {size(used)} of {size(self._limit)}: {remedy}"
 
     def _note_size(self, used: int) -> None:
         if used < DEFAULT_LIMIT_BYTES // 2:
@@ -145,8 +147,6 @@ class SpareSpace(SandboxStorage):
     Its files may be anywhere among the owner's, so what its programs write stands for its size. They are therefore not
     ended if something else fills the disk.
     """
-
-    _USAGE: ClassVar = "has written"
 
     def __init__(self, folder: Path, cookie_file: Path) -> None:
         super().__init__(folder, sys.maxsize)
