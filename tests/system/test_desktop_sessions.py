@@ -135,6 +135,7 @@ async def test_application_runs_once_is_taken_over_and_ends_with_a_killed_listen
 
 async def test_inventory_under_the_units_finds_nothing_of_the_owner_or_of_another_device(offline_server):
     server, script = offline_server, Path(inventory.__file__).read_text()
+    await server.run("sh", "-euc", "for folder in /var/tmp /dev/shm /media; do mount -t tmpfs tmpfs $folder; done")
     devices = {
         name: json.loads(server.container.lucid("access", "on", name, *options, *OPTIONS))
         for name, options in {"other": (), "laptop": (), "contractor": ("--account", "bob")}.items()
@@ -148,7 +149,7 @@ async def test_inventory_under_the_units_finds_nothing_of_the_owner_or_of_anothe
     for name, device in devices.items():
         async with visiting(server, device) as guest:
             (homes[name] / "inventory.py").write_text(script)
-            task = "--occupy done" if name == "other" else "found && echo >done"
+            task = "--occupy done" if name == "other" else "found --marked && echo >done"
             await guest.runs(f"mkdir once && python3 inventory.py {task}", homes[name] / "done")
     sandbox, account = (json.loads((homes[name] / "found").read_text()) for name in ("laptop", "contractor"))
     assert surprises(sandbox, ISOLATED, DesktopNetwork.HOST) == []

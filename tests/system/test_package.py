@@ -161,7 +161,9 @@ async def test_wheel_and_git_url_install_and_record_outside_the_checkout(package
 
 
 @pytest.mark.parametrize("suite", THIS_SUITE, indirect=True)
-@pytest.mark.parametrize(("release", "commit"), [("0.4.0", "38064ca7"), ("0.5.0", "b153a452"), ("0.6.0", "5c5cfbeb")])
+@pytest.mark.parametrize(
+    ("release", "commit"), [("0.4.0", "38064ca7"), ("0.5.0", "b153a452"), ("0.6.0", "5c5cfbeb"), ("0.7.0", "684557a2")]
+)
 async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
     release: str, commit: str, package: Path, server, private_tor, tmp_path: Path
 ) -> None:
@@ -252,6 +254,7 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
         await sign_in()
         window = "new" if release == "0.4.0" else "old"  # the desktops of 0.4.0 end with their service
         assert await guest.shell("cat letter; echo ${window:=new}", out) == f"saved\n{window}\n"
+        assert (await lucid("access"))["devices"][0]["desktop_unprotected"] == (window == "old")
         await guest.click("#disconnect")
         await server.sealed(3)
         sessions = {row["session"] for row in (await lucid("sessions"))["sessions"]}

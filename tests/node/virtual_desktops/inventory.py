@@ -1,7 +1,9 @@
 """A guest's program that lists all that it can see and reach, as JSON: `inventory.py OUTPUT`.
 
 It needs only the system's Python. It runs only on a test's own machine or container, where every listener is the
-test's. `inventory.py --occupy READY` instead leaves one thing of each kind for an inventory to find, until it is ended.
+test's. In a container that shares the host's network, `--marked` after OUTPUT spares the host's abstract sockets.
+
+`inventory.py --occupy READY` instead leaves one thing of each kind for an inventory to find, until it is ended.
 """
 
 import ctypes
@@ -19,7 +21,6 @@ from pathlib import Path
 MARKER = "left" + "-outside"
 """It is in the name or the content of whatever a guest must not find."""
 IPC_KEY = 0x4C554349
-PORT = 5432
 PLACES = ("/tmp", "/var/tmp", "/dev/shm", "/run", "/home", "/media")
 LIBC = ctypes.CDLL(None, use_errno=True)
 ADD_KEY, KEYCTL = {"x86_64": (248, 250), "aarch64": (217, 219)}[platform.machine()]
@@ -56,6 +57,7 @@ def reaches(family, kind, address):
 def unix_sockets(paths):
     """Return each socket that accepts a connection, with its owner's PID, which is 0 for an invisible process."""
     listed = {row[7] for row in table("/proc/net/unix") if len(row) > 7 and row[7].startswith("@")}
+    listed = {name for name in listed if MARKER in name or "--marked" not in sys.argv}
     for path in paths:
         with suppress(OSError):
             listed |= {path} if stat.S_ISSOCK(os.stat(path).st_mode) else set()
@@ -127,8 +129,7 @@ def occupy(folders):
         held.append(socket.create_server(address, family=socket.AF_UNIX))
         held.append(datagrams := socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
         datagrams.bind(f"{address}-datagrams")
-    with suppress(OSError):  # the owner has it, in a network that a device shares
-        held.append(socket.create_server(("127.0.0.1", PORT)))
+    held.append(socket.create_server(("127.0.0.1", 0)))
     created = 0o1000 | 0o600
     results = [LIBC.shmget(IPC_KEY, 4096, created), LIBC.msgget(IPC_KEY, created), LIBC.semget(IPC_KEY, 1, created)]
     results.append(LIBC.mq_open(f"/{MARKER}".encode(), os.O_CREAT | os.O_RDONLY, 0o600, None))
