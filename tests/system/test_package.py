@@ -80,6 +80,8 @@ def released_package(commit: str, python: str, folder: Path) -> Path:
     run("git", "clone", "-q", "--shared", "--no-checkout", ROOT, folder)
     run("git", "checkout", "-q", commit, cwd=folder)
     shutil.copytree(ROOT / ".run/wheels", folder / ".run/wheels")
+    if (folder / "tools/manual").exists():  # pip cannot set the checkout up while it is building it
+        run(folder / "lucid", "setup", "manual")
     return Path(run(sys.executable, "-c", BUILD_RELEASED, python, cwd=folder).strip())
 
 
