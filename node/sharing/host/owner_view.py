@@ -201,6 +201,7 @@ class OwnerView:
             awaits_guest=awaits_guest,
             chat=tuple(ChatView(line["name"] or f"Guest {line['from'][:12]}", line["text"]) for line in unread),
             can_reply=self._orders.open_chat is not None,
+            is_separate=self._area is None,
         )
 
     def _note(self) -> str:

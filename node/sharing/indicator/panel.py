@@ -94,8 +94,8 @@ class _PanelBuilder:
         left = self._add_button("stop", "Stop", RED, left)
         if view.is_shared:
             left = self._add_button("revoke", "Revoke rights", GREY, left)
-        state = "Screen shared" if view.is_shared else "Screen recording"
-        title = Label(f"{state}: {plain_text(view.note)}" if view.note else state, self._font, is_bold=True)
+        state = f"{view.title}: {plain_text(view.note)}" if view.note else view.title
+        title = Label(state, self._font, is_bold=True)
         self.shapes.append(Shape(Box(self._left, self.y, left - self._left, self._button), BORDER, title))
         self.y += self._button + self._gap
 

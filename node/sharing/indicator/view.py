@@ -92,6 +92,15 @@ class DesktopView(NamedTuple):
     """The newest messages that the owner has not answered."""
     can_reply: bool = False
     """Whether a button opens a page on which to answer them."""
+    is_separate: bool = False
+    """Whether guests see a virtual desktop, and not the screen that shows this indicator."""
+
+    @property
+    def title(self) -> str:
+        """What is happening."""
+        if not self.is_shared:
+            return "Screen recording"
+        return "Fresh desktop shared" if self.is_separate else "Screen shared"
 
     @property
     def is_visible(self) -> bool:

@@ -15,6 +15,7 @@ from node.sharing.host import owner_view
 from node.sharing.host.host_commands import HostCommandHandler
 from node.sharing.host.links import LinkSharing
 from node.sharing.host.owner_view import UNREACHABLE, OwnerView
+from node.sharing.indicator.view import SharedArea
 from node.sharing.links.link_onion import LinkApi
 from node.sharing.protocol import SharingMessageKind
 from node.tor.interface import LatestStatus, TorState, TorStatus
@@ -94,6 +95,13 @@ async def test_unanswered_request_stops_blocking_input_and_stays_open(
         while "suspended" in (rights := json.loads(await guest.expect(SharingMessageKind.RIGHTS))):
             pass
         assert (rights["allowed"], rights["asked"], view.view().question) == (["mouse"], ["paste"], None)
+
+
+@pytest.mark.parametrize(("area", "title"), [(SharedArea(), "Screen shared"), (None, "Fresh desktop shared")])
+async def test_indicator_says_whether_guests_see_this_screen(area, title):
+    async with desktop_harness() as stage:
+        commands = HostCommandHandler(stage.desk, Mock(), Mock(), Mock(), Mock(), print)
+        assert OwnerView(commands, "", print, print, area=area).view().title == title
 
 
 @pytest.mark.parametrize("has_daemon", [False, True])
