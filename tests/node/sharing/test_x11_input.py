@@ -158,6 +158,10 @@ async def test_busy_browser_receives_every_character(
         await send(hands, ["t", "go"])
         await window.until("document.activeElement.value === 'go'")
         browser = int(await window.xdotool("getactivewindow", "getwindowpid"))
+        # The first key makes it fetch the layout once more, and the text can appear before the reply.
+        for _request_and_reply in range(2):
+            hands._readers.note()
+            await awaited("answer to a ping", hands._readers.caught_up)
         monkeypatch.setattr(key_readers, "FETCH_S", 0)
         async with during_halt(browser, send, hands, ["t", text + "END"], seconds=1.5) as is_waiting:
             assert is_waiting()
