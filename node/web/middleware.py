@@ -3,6 +3,7 @@
 from typing import Final
 
 from fastapi import Request
+from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -29,6 +30,7 @@ NETWORK_FILE_PATHS: Final = frozenset(
 UPLOAD_PATH: Final = "/import"
 """The route that streams a body of any size to disk, after it has authenticated the request by its headers."""
 PORT_MAX: Final = 65_535
+_LENGTH_DIGITS: Final = 20
 POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; media-src 'self' blob:; "
     "connect-src 'self'; "
@@ -68,7 +70,27 @@ class SecurityMiddleware:
         if (refusal := _refusal(Request(scope))) is not None:
             await refusal(scope, receive, answer)
             return
-        await self.app(scope, receive, answer)
+        await self.app(scope, _as_declared(receive, int(Request(scope).headers.get("content-length", "0"))), answer)
+
+
+def is_upload(request: Request) -> bool:
+    """Return whether a request's body may have any size, so that only its route may read it."""
+    # Without the header, the CSRF token would be sought in the body.
+    return request.scope["path"] == UPLOAD_PATH and request.method == "POST" and bool(request.headers.get("x-csrf"))
+
+
+def _as_declared(receive: Receive, length: int) -> Receive:
+    """Break off a body that exceeds its declared length. HTTP/2 allows one of any size without declaring it."""
+
+    async def counted() -> Message:
+        nonlocal length
+        message = await receive()
+        length -= len(message.get("body", b""))
+        if length < 0:
+            raise ClientDisconnect
+        return message
+
+    return counted
 
 
 def _refusal(request: Request) -> Response | None:
@@ -82,8 +104,8 @@ def _refusal(request: Request) -> Response | None:
         return PlainTextResponse("this is a node's private web UI: open it at 127.0.0.1\n", 403)
     most = BODY_BYTES_MAX + (FILE_BYTES_MAX if path in NETWORK_FILE_PATHS else 0)
     length = headers.get("content-length", "0")
-    is_upload = path == UPLOAD_PATH and bool(headers.get("x-csrf"))  # without it, the token would be sought in the body
-    if "transfer-encoding" in headers or not length.isdecimal() or (int(length) > most and not is_upload):
+    is_declared = "transfer-encoding" not in headers and length.isdecimal() and len(length) <= _LENGTH_DIGITS
+    if not is_declared or (int(length) > most and not is_upload(request)):
         if "text/html" in headers.get("accept", ""):
             text = translatable("The file or the text is too large. Go back, and check what you chose.")
             return error_page(request, 413, RefusedForm("", {}, [Refusal(text)]))

@@ -28,6 +28,7 @@ from node.web.accounts import NAME, Scope, Visitor
 from node.web.auth import RateLimitError, RequestRateLimiter, bearer_token, form, identify
 from node.web.forms.refusals import refusals_of
 from node.web.forms.state import RefusedForm
+from node.web.middleware import is_upload
 from node.web.rendering import error_page
 
 ANONYMOUS: Final = "anonymous"
@@ -227,14 +228,16 @@ class _LoggedRequest:
         self._refusals = refusals
         self._viewings = viewings
         self._body = bytearray()
+        self._has_fields = not is_upload(self._request)
         self._has_started = False
         self._start: int | None = None
         self._is_change = scope["method"] not in _READING
 
     async def receive(self) -> Message:
-        """Pass on the next part of the request, and keep a copy of its body."""
+        """Pass on the next part of the request, and keep a copy of its body unless that is an upload."""
         message = await self._receive()
-        self._body += message.get("body", b"")
+        if self._has_fields:
+            self._body += message.get("body", b"")
         return message
 
     async def _replay(self) -> Message:
@@ -243,7 +246,8 @@ class _LoggedRequest:
     async def on_scope_check(self, request: Request, scope: Scope, who: Visitor) -> None:
         """Log the start of a change that the client may make. Raises UnavailableError if that is impossible."""
         if self._is_change and not self._has_started and scope in _CHANGING & who.scopes:
-            await request.body()
+            if self._has_fields:
+                await request.body()
             event = await self._event(who, STARTED)
             self._has_started = True
             self._start = await self._append(event, is_required=event.action not in ESSENTIAL)
