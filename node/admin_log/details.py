@@ -12,7 +12,7 @@ TEXTS: Final = frozenset(
     {
         *("session", "reason", "stream", "out", "include", "withhold", "disclosed"),
         *("name", "new_name", "role", "scope", "scopes"),
-        *("right", "rights", "allow", "node", "nodes", "days"),
+        *("right", "rights", "allow", "node", "nodes", "days", "recorder"),
         *("amount", "percent", "month", "batch", "proposal", "support", "level"),
         *("what", "choice", "version", "area", "snapshot", "before", "job", "at_login"),
     }

@@ -33,6 +33,8 @@ class LogQuery:
     since: int = 0
     until: int | None = None
     """The first time that is excluded."""
+    visible: frozenset[str] | None = None
+    """If given, an entry must name at least one session, and only sessions with these IDs."""
 
     def matches(self, entry: AdminEntry) -> bool:
         """Return whether an entry meets all conditions."""
@@ -42,6 +44,8 @@ class LogQuery:
             return False
         wanted = self.session.strip().lower()
         named = entry["details"].get("session", "").lower().split()  # as typed, so possibly prefixes too
+        if self.visible is not None and not (named and self.visible.issuperset(named)):
+            return False
         if wanted and not any(name.startswith(wanted) or wanted.startswith(name) for name in named):
             return False
         fields = (entry["actor"], entry["via"], entry["action"], entry["outcome"], *entry["details"].values())

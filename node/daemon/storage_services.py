@@ -93,7 +93,7 @@ class StorageServices:
         sources = (survey, restore, reader, self.annotations, self.replication)
         self.restoration = Restoration(library, host, inventory, *sources, connected, log, min(RETRY_S, epoch_s / 4))
         self.devices = DeviceExchange(library, self.annotations, host.clock.now)
-        self.received = ReceivedSessions(library, self.annotations, host.clock.now, self.review.note)
+        self.received = ReceivedSessions(library, self.annotations, host.clock.now, self._on_received)
         rescue = HeldReplicas(library, self.devices.roster, self.received, replicas, inventory.is_erased)
         self._holds = HoldWatch(library, self.annotations, self.devices.roster, rescue)
         self._sharing = IndexSync(
@@ -113,6 +113,10 @@ class StorageServices:
 
     def _encoded(self, chunk: Digest, j: int) -> Readable | None:
         return self.catalog.encode_replica(chunk, j) or self.replication.encode_replica(chunk, j)
+
+    def _on_received(self, session: SessionId) -> None:
+        self.review.note(session)
+        self._holds.note(session)
 
     def _on_restored(self, session: SessionId) -> None:
         self.review.note(session, resume=True)

@@ -205,7 +205,7 @@ def with_possible_selection(home: Home, request: ExportRequest) -> ExportRequest
     """Turn the request for a playable bundle into one for the session's `required_selection`, if it has one."""
     check_type("home", home, Home)
     check_type("request", request, ExportRequest)
-    _check_request(request)
+    check_request(request)
     if request.selection is not None or not request.is_playable:
         return request
     if (selection := required_selection(home, request.session_name)) is None:
@@ -218,7 +218,7 @@ def with_possible_selection(home: Home, request: ExportRequest) -> ExportRequest
 def _prepare(home: Home, request: ExportRequest, secrets: "Secrets | None") -> tuple[PreparedBundle, NodeCaller]:
     check_type("home", home, Home)
     check_type("request", request, ExportRequest)
-    _check_request(request)
+    check_request(request)
     prepared = prepare_bundle(
         home,
         request.session_name,
@@ -291,7 +291,8 @@ def _exhibit(
     return exhibit, stream_exhibit(exhibit, proof)
 
 
-def _check_request(request: ExportRequest) -> None:
+def check_request(request: ExportRequest) -> None:
+    """Raise UsageError if a request's options conflict."""
     if request.excerpt is not None:
         check_type("excerpt", request.excerpt, ExcerptSelection)
     if request.selection is not None and (request.with_chunks or request.remarks):

@@ -25,6 +25,9 @@ class SearchArguments(TypedDict):
     since: NotRequired[Annotated[Time, "Find only sessions that started at this time or later."]]
     until: NotRequired[Annotated[Time, "Find only sessions that started before this time."]]
     overlap: NotRequired[Annotated[bool, "Also find sessions that started before `since` and were still running."]]
+    sessions: NotRequired[
+        Annotated[list[Hex], "Search only the sessions with these IDs, and count only them in `index`."]
+    ]
 
 
 class SearchHit(TypedDict):
@@ -88,6 +91,27 @@ SEARCH: Final = DaemonCall(
     SearchResults,
     "Search all sessions.",
     details="Over HTTP, use the route `GET /api/v1/search`.",
+)
+
+
+class FindSessionsArguments(TypedDict):
+    """The arguments of `find_sessions`."""
+
+    guest: Annotated[str, "A guest's name, whole words of it, or a prefix of the guest's ID; or empty."]
+    query: Annotated[str, "The words and quoted phrases that a search must find; or empty."]
+    kind: Annotated[str, "The only kind of hit that counts for `query`; or empty."]
+    content: Annotated[bool, "Whether to use decrypted content, which includes the names that guests gave."]
+
+
+class FoundSessions(TypedDict):
+    """The result of `find_sessions`."""
+
+    sessions: list[Hex]
+    undecided: Annotated[list[Hex], "Other sessions, which may match: their guests or their text are not known here."]
+
+
+FIND_SESSIONS: Final = DaemonCall(
+    "find_sessions", FindSessionsArguments, FoundSessions, "List the sessions that have a guest and contain some words."
 )
 
 

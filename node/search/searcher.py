@@ -84,6 +84,15 @@ class Searcher:
         hits = [*islice(self._find(session, query, kinds), first, first + limit + 1)]
         return [self._format(session, query, hits, limit)] if hits else []
 
+    def has_hit(self, session: SearchableSession, query: SearchQuery, kinds: Collection[str]) -> bool:
+        """Return whether a search lists a session."""
+        return next(self._find(session, query, kinds), None) is not None
+
+    def covers(self, session: SessionId) -> bool:
+        """Return whether the last search had all of a session's index."""
+        summary = self._summaries.get(session)
+        return summary is not None and summary.is_finished and session not in self.skipped
+
     def _find(self, session: SearchableSession, query: SearchQuery, kinds: Collection[str]) -> Iterator[_Hit]:
         for annotation in session.annotations:
             if annotation.kind in kinds and query.matches(annotation.folded):

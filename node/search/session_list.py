@@ -10,13 +10,14 @@ import trio
 from consensus.ids import SessionId
 from consensus.records import pack
 from node.exits import CommandError
-from node.search.matching import fold_with_variants
+from node.search.matching import fold, fold_with_variants
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.device_notes import device_in
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.entry_view import STAMP, VIEW
 from node.sessions.records import SessionRecords, load_one
+from node.sessions.workstations import is_node_prefix
 from node.store import Key, Store
 from node.store.index_entry import IndexEntry
 from pipeline.clock import wall_ms
@@ -27,6 +28,9 @@ _KEY: Final = b"K" * 32
 _BEFORE_KEY: Final = [re.escape(pack(Participant(role, _KEY, bytes(64))).partition(_KEY)[0]) for role in Role]
 _GUEST_KEY: Final = re.compile(b"(?:%b)(?=(.{32}))" % b"|".join(_BEFORE_KEY), re.DOTALL)
 """Finds the guests in a manifest's canonical encoding, which is many times faster than decoding it."""
+
+Verdicts = dict[SessionId, bool]
+"""The sessions that a filter does not rule out, each with whether it is known to match."""
 
 
 class AnnotationText(NamedTuple):
@@ -97,15 +101,16 @@ class SearchableSessions:
         """Return the sessions that a listing shows for this range of time, newest first."""
         running = []
         for listed in await self.newest_first():
-            # The end of a session on another device is unknown, and it only matters if the session started earlier.
-            needs_end = listed.is_closed is not None and listed.started < begin
-            ended = await self._end_of(listed) if needs_end else listed.started
+            ended = await self._end_of(listed) if listed.started < begin else listed.started
             if summaries.overlaps(listed.started, ended, begin, end):
                 running.append(listed)
         return running
 
     async def _end_of(self, listed: SearchableSession) -> int:
-        """Return the time at which a local session ended, or the current time if it is open."""
+        """Return when a session ended, or the current time if it is open. Another device may not have said when."""
+        if listed.is_closed is None:
+            where = self._annotated[listed.session].entry.whereabouts
+            return listed.started + (0 if where is None else where.length_ms or 0)
         if listed.is_closed and listed.session not in self._ends:
             key = listed.started, listed.session
             summary = summaries.read_row(key, await self._store.get(summaries.TABLE, key) or b"")
@@ -142,6 +147,33 @@ class SearchableSessions:
             each._replace(annotations=each.annotations + names) if (names := self._names.get(each.session)) else each
             for each in sessions
         ]
+
+    async def attended_by(
+        self, guest: str, names: Mapping[str, str], read: Callable[[SessionRecords], Mapping[str, str]] | None
+    ) -> Verdicts:
+        """Return the sessions of the guests or devices with these whole words in their name, or with this ID prefix.
+
+        `names` are the owner's names for guests. With `read`, the names that guests gave count too.
+        """
+        folded = fold(guest)
+        pattern = re.compile(rf"(?<!\w){re.escape(folded)}(?!\w)")
+        sessions = await self.newest_first()
+        await self._read_visits()
+        if read is not None:
+            await self.with_given_names(sessions, read)
+        visited = {session for each in self._visited.values() for session in each}
+        verdicts = Verdicts()
+        for each in sessions:
+            given = [name.text for name in self._names.get(each.session, ())] if read is not None else []
+            is_unread = read is not None and each.session in visited and each.session not in self._names
+            if any(pattern.search(fold(name)) for name in (*given, each.device or "")):
+                verdicts[each.session] = True
+            elif is_unread or not each.is_closed:  # the manifest, which lists the guests, is written last
+                verdicts[each.session] = False
+        for node, attended in self._visited.items():
+            if is_node_prefix(folded, node) or pattern.search(fold(names.get(node, ""))):
+                verdicts |= dict.fromkeys(attended, True)
+        return verdicts
 
     async def _read_visits(self) -> None:
         if (state := session_counts(self._store)) != self._visited_state:

@@ -187,6 +187,8 @@ class SessionLocation(TypedDict):
     node: Hex
     name: str
     length_ms: Annotated[int | None, "The length of the recording; null while it is open."]
+    recorder: NotRequired[Annotated[Hex, "The node that recorded it, if the device has received it."]]
+    recorder_name: NotRequired[Annotated[str, "The device's name for that node; may be empty."]]
 
 
 class SessionAnnotations(TypedDict):

@@ -3,8 +3,9 @@
 import heapq
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import nullcontext, suppress
-from dataclasses import dataclass
+from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass, replace
+from functools import cache
 from itertools import islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict, cast
@@ -27,9 +28,10 @@ from node.sessions.protection import KnownBackups, Protection
 from node.sessions.read_home import open_for_reading
 from node.sessions.received.rows import RECEIVED, SessionOrigin, read_received
 from node.sessions.recording.journal_lock import is_recording
-from node.sessions.records import HOLDS, load, newest
+from node.sessions.records import HOLDS, load, newest, sessions_in
 from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary, overlaps
+from node.sessions.workstations import Workstation, recording_node, workstation_of
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import Reader, has_store
 from node.text.ordinary_text import fold_text
@@ -130,6 +132,8 @@ class SessionList(NamedTuple):
     """Whether their labels and notes could be read."""
     has_local: bool
     """Whether this node stores any session, matching or not."""
+    undecided: list[str]
+    """The sessions that were left out only because their guests, their text or their workstation are not known."""
 
 
 class SessionExtent(NamedTuple):
@@ -142,25 +146,60 @@ class SessionExtent(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """The filter of a listing. A field that is None or empty matches every session."""
+    """The sessions to list, search, change or export. A field that is None or empty matches every session."""
 
-    begin: int
-    end: int | None
-    """The session must have been running at some time from `begin` until before `end`. The end of a session on
-    another device is unknown, so it must have started in that range.
+    begin: int = 0
+    end: int | None = None
+    """The session must have been running at some time from `begin` until before `end`. If another device has not said
+    how long its session is, that must have started in the range.
     """
-    longer_s: float | None
-    shorter_s: float | None
-    label: str
+    longer_s: float | None = None
+    shorter_s: float | None = None
+    label: str = ""
     """Text that the label must contain, normalised for comparison."""
-    search: str
-    states: frozenset[str]
-    held: bool
-    last: int | None
+    search: str = ""
+    states: frozenset[str] = frozenset()
+    held: bool = False
+    last: int | None = None
     before: tuple[int, str] | None = None
     """The start time and ID of the session that ended the previous page."""
     is_local: bool = False
     """Whether to omit the sessions whose records are only on other devices."""
+    recorders: frozenset[str] = frozenset()
+    """The names or ID prefixes of workstations, normalised for comparison. One of them must have recorded it."""
+    guest: str = ""
+    """A guest's name, whole words of it, or a prefix of the guest's ID."""
+    words: str = ""
+    """What a search must find in the session, as a hit of `kind` if that is given."""
+    kind: str = ""
+    may_watch: bool = True
+    """Whether `guest` and `words` may be compared with decrypted content."""
+    visible: frozenset[str] | None = None
+    """The node IDs of the only workstations that the reader may know about. None if the reader is not limited."""
+    found: frozenset[str] | None = None
+    """The sessions that match `guest` and `words`, which node/search/selecting.py fills in."""
+    undecided: frozenset[str] = frozenset()
+    """The sessions for which it could not tell."""
+
+    @property
+    def is_everything(self) -> bool:
+        """Whether it has no filter."""
+        return replace(self, may_watch=True) == Selection()
+
+    @property
+    def needs_search(self) -> bool:
+        """Whether the filter depends on guests or on the search index."""
+        return bool(self.guest or self.words)
+
+    @property
+    def omits_elsewhere(self) -> bool:
+        """Whether only sessions on this device match. Only signed records can show a limited reader's workstation."""
+        return self.is_local or self.visible is not None
+
+    @property
+    def needs_whereabouts(self) -> bool:
+        """Whether the filter depends on what other devices say about their sessions."""
+        return not self.omits_elsewhere and bool(self.begin or self.recorders or self.needs_search)
 
     @property
     def started_before(self) -> int | None:
@@ -199,6 +238,11 @@ class Selection:
         is_found = session.startswith(self.search) or any(self.search in fold_text(text) for text in words)
         return is_found and self.label in fold_text(entry["label"])
 
+    def matches_workstation(self, recorder: Workstation) -> bool:
+        """Return whether the sessions of a workstation match the recorder filter, and are visible to the reader."""
+        is_visible = self.visible is None or recorder.node in self.visible
+        return is_visible and (not self.recorders or any(map(recorder.is_called, self.recorders)))
+
     def matches_row(self, row: ListedSession) -> bool:
         """Return whether a row matches the state filter and, for a session on another device, the time filter."""
         return (
@@ -213,6 +257,22 @@ def list_sessions(local: LocalSessions, wanted: Selection, unlock: Unlock | None
 
     The daemon supplies the annotations. If none answers, they are decrypted with the keys from `unlock`, if given.
     """
+    with _opened(local, wanted, unlock) as (reader, lookup):
+        return _list(local, reader, lookup, wanted)
+
+
+def matching_ids(local: LocalSessions, wanted: Selection, unlock: Unlock | None = None) -> frozenset[str]:
+    """Return only the IDs of the sessions that `list_sessions` returns, which is faster."""
+    with _opened(local, wanted, unlock) as (reader, lookup):
+        has_elsewhere = reader is not None and (not entry_view.is_fresh(reader) or _has_elsewhere(reader))
+        needs_index = wanted.needs_annotations or wanted.held or (has_elsewhere and not wanted.omits_elsewhere)
+        rows = _Matcher(local, reader, wanted, lookup(None) if needs_index else None).rows(by_view=False)
+        return frozenset(row["session"] for row in islice(rows, wanted.last and min(wanted.last, sys.maxsize)))
+
+
+@contextmanager
+def _opened(local: LocalSessions, wanted: Selection, unlock: Unlock | None) -> Iterator[tuple[Reader | None, Lookup]]:
+    """Yield the store, or None if there is none, and the source of annotations."""
     paths = local.records
     with open_for_reading(paths) if has_store(paths.store) or paths.redo.exists() else nullcontext() as reader:
 
@@ -229,7 +289,12 @@ def list_sessions(local: LocalSessions, wanted: Selection, unlock: Unlock | None
                 )
             return annotations
 
-        return _list(local, reader, lookup, wanted)
+        yield reader, lookup
+
+
+def is_changeable(row: ListedSession) -> bool:
+    """Return whether a session still exists, or still has a hold to release."""
+    return row["state"] != "deleted" or row["legal_hold"]
 
 
 def extents_of(local: LocalSessions, rows: Sequence[ListedSession]) -> list[SessionExtent | None]:
@@ -253,25 +318,12 @@ def _extent(reader: Reader, session: SessionId) -> SessionExtent | None:
 
 def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: Selection) -> SessionList:
     """Return the matching sessions. `reader` is None if there is no store."""
-    held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
     # A page that does not depend on labels is chosen by the index's view, and only its own entries are opened.
-    by_view = reader is not None and wanted.is_plain_page and entry_view.is_fresh(reader)
+    has_view = reader is not None and wanted.is_plain_page and entry_view.is_fresh(reader)
+    by_view = has_view and not (wanted.needs_whereabouts and reader is not None and _has_elsewhere(reader))
     annotations = None if by_view else lookup(None)
-
-    def fits(session: str) -> bool:
-        return not (wanted.needs_annotations or wanted.held) or wanted.matches_annotations(
-            session, (annotations or {}).get(session, _UNANNOTATED), session in held
-        )
-
-    in_index = (
-        _from_view(reader, wanted.started_before)
-        if reader is not None and by_view
-        else _from_annotations(annotations or {}, fits)
-    )
-    in_range = takewhile(lambda entry: entry[0] >= wanted.begin and not wanted.is_local, in_index)
-    # A session can last any time, so one that started long before the range may still reach into it.
-    candidates = _candidates(reader, in_range, wanted.started_before, fits)
-    matching = filter(wanted.matches_row, _rows(reader, local.open_chunks(), candidates, annotations, wanted))
+    matcher = _Matcher(local, reader, wanted, annotations)
+    matching = matcher.rows(by_view=has_view and annotations is None)
     rows = list(islice(matching, None if wanted.last is None else min(wanted.last + 1, sys.maxsize)))
     shown = rows[: wanted.last][::-1]
     ids = [row["session"] for row in shown]
@@ -284,13 +336,13 @@ def _list(local: LocalSessions, reader: Reader | None, lookup: Lookup, wanted: S
             row["protection"] = backups.protection(cast("calls.SessionRow", row))
         if annotations is not None:
             _annotate(row, annotations.get(row["session"], _UNANNOTATED))
-        row["legal_hold"] = row["session"] in held or bool(row["holds"])
+        row["legal_hold"] = row["session"] in matcher.held or bool(row["holds"])
         row["chain"] = anchors.get(row["session"])
         row["former_networks"] = former.get(row["session"])
         row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None
         _add_origin(row, local, reader)
     has_local = reader is not None and reader.count("sessions") > 0
-    return SessionList(shown, len(rows) > len(shown), annotations is not None, has_local)
+    return SessionList(shown, len(rows) > len(shown), annotations is not None, has_local, matcher.undecided)
 
 
 def _add_origin(row: ListedSession, local: LocalSessions, reader: Reader | None) -> None:
@@ -304,28 +356,100 @@ def _add_origin(row: ListedSession, local: LocalSessions, reader: Reader | None)
         row["device"] = device_in(reader.get("manifests", (session,)))
 
 
-def _rows(
-    reader: Reader | None,
-    files: ChunkFiles,
-    candidates: Iterator[tuple[int, str, Summary | None]],
-    annotations: Mapping[str, calls.SessionAnnotations] | None,
-    wanted: Selection,
-) -> Iterator[ListedSession]:
-    """Yield the rows of the candidates that belong on the page and match the time filters."""
-    now = wall_ms()
-    for started, session, summary in candidates:
-        if wanted.before is not None and (started, session) >= wanted.before:
-            continue
-        if reader is None or summary is None:
-            is_deleted = (
-                annotations[session]["deleted"]
-                if annotations
-                else reader is not None and entry_view.is_deleted(reader, _id(session))
-            )
-            state = "deleted" if is_deleted else "elsewhere"
-            yield {**_BLANK, "session": session, "started": started or None, "state": state}
-        elif wanted.matches_summary(summary, now):
-            yield _row(reader, summary, files)
+def _has_elsewhere(reader: Reader) -> bool:
+    return any(reader.get("sessions", (session,)) is None for _, session in entry_view.newest_first(reader, None))
+
+
+class _Matcher:
+    """Finds the sessions of a selection. `reader` is None if there is no store."""
+
+    def __init__(
+        self,
+        local: LocalSessions,
+        reader: Reader | None,
+        wanted: Selection,
+        annotations: Mapping[str, calls.SessionAnnotations] | None,
+    ) -> None:
+        if wanted.needs_search and wanted.found is None:
+            raise ValueError("only node.search.selecting can apply a selection by guest or by words")
+        self._local = local
+        self._reader = reader
+        self._wanted = wanted
+        self._annotations = annotations or {}
+        self._name_of = cache(local.names.get)
+        self.held = {session.hex() for session in sessions_in(reader, HOLDS)}
+        self.undecided = list[str]()
+        """The sessions so far that match unless their guests, their text or their workstation say otherwise."""
+
+    def rows(self, *, by_view: bool) -> Iterator[ListedSession]:
+        """Yield the rows of the matching sessions, newest first and without annotations."""
+        wanted, reader = self._wanted, self._reader
+        in_index: Iterator[tuple[int, str]] = iter(())
+        if not wanted.omits_elsewhere and reader is not None and by_view:
+            in_range = takewhile(lambda entry: entry[0] >= wanted.begin, _from_view(reader, wanted.started_before))
+            in_index = (entry for entry in in_range if self._fits(entry[1]))
+        elif not wanted.omits_elsewhere:
+            in_index = _from_annotations(self._annotations, self._fits_elsewhere)
+        # A session can last any time, so one that started long before the range may still reach into it.
+        candidates = _candidates(reader, in_index, wanted.started_before, self._fits_here)
+        for row in filter(wanted.matches_row, self._rows_of(candidates)):
+            if self._is_undecided(row):
+                self.undecided.append(row["session"])
+            else:
+                yield row
+
+    def _fits(self, session: str) -> bool:
+        wanted = self._wanted
+        if wanted.found is not None and session not in wanted.found and session not in wanted.undecided:
+            return False
+        return not (wanted.needs_annotations or wanted.held) or wanted.matches_annotations(
+            session, self._annotations.get(session, _UNANNOTATED), session in self.held
+        )
+
+    def _fits_here(self, session: str) -> bool:
+        if not self._fits(session):
+            return False
+        if not self._wanted.recorders and self._wanted.visible is None:
+            return True
+        assert self._reader is not None
+        node = recording_node(self._reader, _id(session))
+        return node is not None and self._wanted.matches_workstation(Workstation(node, self._name_of(node)))
+
+    def _fits_elsewhere(self, session: str) -> bool:
+        entry = self._annotations[session]
+        where = entry.get("stored_on")
+        ended = (entry["started"] or 0) + (0 if where is None else where["length_ms"] or 0)
+        if ended < self._wanted.begin or not self._fits(session):
+            return False
+        if where is None or not self._wanted.recorders:
+            return True
+        there = workstation_of(where)
+        return any(map(self._wanted.matches_workstation, (there, there._replace(name=self._name_of(there.node)))))
+
+    def _is_undecided(self, row: ListedSession) -> bool:
+        if row["session"] in self._wanted.undecided:
+            return True
+        is_elsewhere = row["chunks"] is None
+        has_whereabouts = self._annotations.get(row["session"], _UNANNOTATED).get("stored_on") is not None
+        return bool(self._wanted.recorders) and is_elsewhere and not has_whereabouts
+
+    def _rows_of(self, candidates: Iterator[tuple[int, str, Summary | None]]) -> Iterator[ListedSession]:
+        """Yield the rows of the candidates that belong on the page and match the time filters."""
+        wanted, reader, annotations = self._wanted, self._reader, self._annotations
+        files, now = self._local.open_chunks(), wall_ms()
+        for started, session, summary in candidates:
+            if wanted.before is not None and (started, session) >= wanted.before:
+                continue
+            if reader is None or summary is None:
+                is_deleted = (
+                    annotations[session]["deleted"]
+                    if annotations
+                    else reader is not None and entry_view.is_deleted(reader, _id(session))
+                )
+                state = "deleted" if is_deleted else "elsewhere"
+                yield {**_BLANK, "session": session, "started": started or None, "state": state}
+            elif wanted.matches_summary(summary, now):
+                yield _row(reader, summary, files)
 
 
 def _annotate(row: ListedSession, entry: calls.SessionAnnotations) -> None:

@@ -71,7 +71,7 @@ def resolve_session(reader: Reader, wanted: str, *, elsewhere: bool = False) -> 
         raise UsageError(
             f"{wanted} is neither a file nor a session ID: `lucid-node sessions` lists them", ErrorId.SESSION_NOT_FOUND
         )
-    if matches := _with_prefix(reader, "sessions", (), wanted):
+    if matches := sessions_with_prefix(reader, wanted):
         return resolve_prefix(wanted, matches)
     session = resolve_prefix(wanted, _with_prefix(reader, VIEW, ("entry",), wanted))
     if not elsewhere:
@@ -82,6 +82,11 @@ def resolve_session(reader: Reader, wanted: str, *, elsewhere: bool = False) -> 
             ErrorId.SESSION_ELSEWHERE,
         )
     return session
+
+
+def sessions_with_prefix(reader: Reader, digits: str) -> list[SessionId]:
+    """Return the sessions on this device whose IDs start with these hex digits."""
+    return _with_prefix(reader, "sessions", (), digits)
 
 
 def _with_prefix(reader: Reader, table: str, prefix: Key, digits: str) -> list[SessionId]:

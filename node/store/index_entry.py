@@ -64,10 +64,14 @@ class Whereabouts(NamedTuple):
     """None while the session is open."""
     confirmed: bytes
     """The `hold_id` of each legal hold that the device has stored, and so obeys."""
+    recorder: bytes = b""
+    """The node that recorded it, if the device has received it."""
+    recorder_name: str = ""
 
     def to_bytes(self) -> bytes:
         """Return the encoding for `IndexEntry.dossier`."""
-        return encode([*self])
+        # Release 0.7.0 reads only arrays of four, and must still see that the holds of own sessions are confirmed.
+        return encode([*self] if self.recorder else [*self[:4]])
 
 
 def hold_id(hold: Remark) -> bytes:
@@ -102,6 +106,8 @@ class IndexEntry:
             match decode(self.dossier or b"\x80"):
                 case [bytes(node), str(name), int() | None as length_ms, bytes(confirmed)]:
                     return Whereabouts(NodeId(node), name, length_ms, confirmed)
+                case [bytes(node), str(name), int() | None as length_ms, bytes(confirmed), bytes(key), str(called), *_]:
+                    return Whereabouts(NodeId(node), name, length_ms, confirmed, key, called)
                 case _:
                     pass
         return None

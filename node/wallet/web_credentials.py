@@ -12,9 +12,14 @@ from node.home.loss_check import LossCheck
 from node.text.console import shell_word
 
 TOTP_SECRET: Final = re.compile(r"[A-Z2-7]{32}")
-_SCOPES: Final = {"read:sessions", "read:proofs", "read:log", "watch", "operate", "pay"}
+LIMITED: Final = "limited"
+"""Precedes the role, or joins the scopes, of a credential that has `recorders`.
+
+Releases up to 0.7.0 would ignore that field and show everything, but they refuse an unknown role or scope.
+"""
+_SCOPES: Final = {"read:sessions", "read:proofs", "read:log", "watch", "operate", "pay", LIMITED}
 _FORMATS: Final = {
-    "role": re.compile("observer|auditor|reviewer|operator"),
+    "role": re.compile(f"({LIMITED} )?(observer|auditor|reviewer|operator)"),
     "passphrase": re.compile(r"\$argon2id\$[A-Za-z0-9+/$=,]{1,117}"),
     "secret": TOTP_SECRET,
 }
@@ -35,6 +40,8 @@ class StoredCredential(TypedDict, total=False):
     until: float
     scopes: list[str]
     made: int
+    recorders: list[str]
+    """The node IDs of the only workstations whose sessions an account or token may see."""
 
 
 def _with_fields(*required: str) -> Callable[[bytes], StoredCredential]:
@@ -46,6 +53,8 @@ def _with_fields(*required: str) -> Callable[[bytes], StoredCredential]:
             raise ValueError("a field is malformed")
         if not _SCOPES.issuperset(record.get("scopes", ())):
             raise ValueError("a scope is unknown")
+        if ("recorders" in record) != (LIMITED in [*record.get("role", "").split(), *record.get("scopes", ())]):
+            raise ValueError("its limit to some workstations is incomplete")
         return record
 
     return parse

@@ -29,7 +29,14 @@ from node.wallet.sign_in_factors import (
     matching_steps,
     new_totp_secret,
 )
-from node.wallet.web_credentials import LAUNCHER_KINDS, TOTP_SECRET, WEB_CREDENTIALS, StoredCredential, launcher_account
+from node.wallet.web_credentials import (
+    LAUNCHER_KINDS,
+    LIMITED,
+    TOTP_SECRET,
+    WEB_CREDENTIALS,
+    StoredCredential,
+    launcher_account,
+)
 from pipeline import durable
 
 
@@ -62,6 +69,9 @@ RECOVERY_CODES: Final = 10
 _RECOVERY_GROUPS: Final = 5
 """The groups of five digits in a recovery code. With 83 bits, a fast hash is enough to store it."""
 
+Recorders = frozenset[str] | None
+"""The node IDs of the workstations to which a credential is limited, or None for no limit."""
+
 
 @dataclass(frozen=True, slots=True)
 class Visitor:
@@ -74,6 +84,12 @@ class Visitor:
     """The CSRF token that the user's forms must carry; empty for programs."""
     is_launcher: bool = False
     """Whether this is the launcher's login without an account, which anyone at the desktop can get."""
+    recorders: Recorders = None
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether the client may see only the sessions of some workstations, and nothing of the node itself."""
+        return self.recorders is not None
 
 
 class Accounts:
@@ -84,7 +100,7 @@ class Accounts:
         self._now = now
         self._nobody = ""
 
-    def add(self, name: str, role: str, passphrase: bytes, secret: str = "") -> str:
+    def add(self, name: str, role: str, passphrase: bytes, secret: str = "", recorders: Recorders = None) -> str:
         """Create a web UI account and return its TOTP secret, which is new by default. Raises UsageError."""
         name = self.check_unused(name)
         if role not in ROLES:
@@ -92,8 +108,16 @@ class Accounts:
         secret = secret or new_totp_secret()
         self._check_readable("recovery")
         self._forget("recovery", name)
-        self._write("accounts", name, {"role": role, "passphrase": hash_passphrase(passphrase), "secret": secret})
+        record = StoredCredential(role=role, passphrase=hash_passphrase(passphrase), secret=secret)
+        self._write("accounts", name, _limited(record, recorders))
         return secret
+
+    def limit(self, name: str, recorders: Recorders) -> None:
+        """Replace the workstations of an account, which also applies to its logins. Raises UsageError."""
+        name = _validate_name(name)
+        if (record := self._read_strictly("accounts", name)) is None:
+            raise UsageError(_no_account(name))
+        self._write("accounts", name, _limited(_plain(record), recorders))
 
     def check_unused(self, name: str) -> str:
         """Return the normalised name for a new account. Raises UsageError if it is invalid or taken."""
@@ -115,10 +139,12 @@ class Accounts:
                 ErrorId.TOTP_SETUP_WRONG,
             )
 
-    def enrol(self, name: str, role: str, passphrase: bytes, secret: str, code: str) -> None:
+    def enrol(
+        self, name: str, role: str, passphrase: bytes, secret: str, code: str, recorders: Recorders = None
+    ) -> None:
         """Create an account if `code` proves that an authenticator app has its secret. Raises UsageError."""
         self.check_authenticator(secret, code)
-        self.add(name, role, passphrase, secret)
+        self.add(name, role, passphrase, secret, recorders)
         self._consume_code(_validate_name(name), secret, code)
 
     def change_passphrase(self, name: str, current: bytes, new: bytes) -> None:
@@ -162,7 +188,7 @@ class Accounts:
 
         Raises DamagedFileError if a damaged account may be the only one, because a first operator needs no TOTP code.
         """
-        names = [account["name"] for account in self.all() if account["role"] == "operator"]
+        names = [name for name, record in self._entries("accounts") if record["role"] == "operator"]
         if not names and (errors := self.damage("accounts")):
             raise errors[0]
         return names
@@ -180,9 +206,14 @@ class Accounts:
         for kind in ("recovery", *LAUNCHER_KINDS, "links"):
             self._forget(kind, name)
 
-    def all(self) -> list[dict[str, str]]:
-        """Return the name and role of each account."""
-        return [{"name": name, "role": record["role"]} for name, record in self._entries("accounts")]
+    def all(self) -> list[StoredCredential]:
+        """Return the name and role of each account, and its `recorders` if it is limited."""
+        listed = list[StoredCredential]()
+        for name, record in self._entries("accounts"):
+            listed.append(StoredCredential(name=name, role=_plain(record)["role"]))
+            if "recorders" in record:
+                listed[-1]["recorders"] = record["recorders"]
+        return listed
 
     def create_link(self, role: str) -> str:
         """Create the secret of a link that signs in one browser, once, within 15 minutes."""
@@ -308,16 +339,18 @@ class Accounts:
         account = self._read("accounts", name) if name else record
         if account is None or (name and _digest(account["secret"]) != record["of"]):
             return None  # the account was removed; a new one may have the same name
-        return Visitor(name, ROLES[account["role"]], _digest(f"csrf {login}"), record.get("launcher", False))
+        scopes = ROLES[_plain(account)["role"]]
+        return Visitor(name, scopes, _digest(f"csrf {login}"), record.get("launcher", False), _recorders(account))
 
     def sign_out(self, login: str) -> None:
         """Delete a login."""
         self._delete("logins", _digest(login))
 
-    def issue_token(self, name: str, scopes: frozenset[Scope]) -> str:
+    def issue_token(self, name: str, scopes: frozenset[Scope], recorders: Recorders = None) -> str:
         """Create an API token. Only its hash is stored. Raises UsageError."""
         name = self.check_unused_token(name)
-        return self._issue("tokens", {"name": name, "scopes": sorted(scopes), "made": int(self._now())})
+        record = StoredCredential(name=name, scopes=sorted(scopes), made=int(self._now()))
+        return self._issue("tokens", _limited(record, recorders))
 
     def check_unused_token(self, name: str) -> str:
         """Return the normalised name for a new token. Raises UsageError if it is invalid or taken."""
@@ -337,13 +370,14 @@ class Accounts:
             raise UsageError(f"there is no token {name}: list the tokens with `lucid-node web token list`")
 
     def tokens(self) -> list[StoredCredential]:
-        """Return the name, scopes and creation time of each token."""
-        return [record for _, record in self._entries("tokens")]
+        """Return the name, scopes and creation time of each token, and its `recorders` if it is limited."""
+        return [_plain(record) for _, record in self._entries("tokens")]
 
     def program(self, token: str) -> Visitor | None:
         """Return the API client that a token identifies, or None if the token is invalid."""
-        record = self._read("tokens", _digest(token))
-        return None if record is None else Visitor(record["name"], frozenset(map(Scope, record["scopes"])))
+        if (record := self._read("tokens", _digest(token))) is None:
+            return None
+        return Visitor(record["name"], frozenset(map(Scope, _plain(record)["scopes"])), recorders=_recorders(record))
 
     def _consume_code(self, name: str, secret: str, code: str) -> bool:
         """Return whether a TOTP code is current and unused, and mark it as used."""
@@ -424,6 +458,30 @@ class Accounts:
 def link_secret(text: str) -> str:
     """Return a link's secret without the punctuation and spaces that a mail program has taken for a part of it."""
     return re.sub(r"[^A-Za-z0-9_-]", "", text)[:_SECRET_CHARACTERS]
+
+
+def _limited(plain: StoredCredential, recorders: Recorders) -> StoredCredential:
+    """Return an account or token as it is stored with this limit."""
+    record = plain.copy()
+    record.pop("recorders", None)
+    if recorders is None:
+        return record
+    if "role" in record:
+        record["role"] = f"{LIMITED} {record['role']}"
+    else:
+        record["scopes"] = [*record["scopes"], LIMITED]
+    return record | {"recorders": sorted(recorders)}
+
+
+def _plain(stored: StoredCredential) -> StoredCredential:
+    """Return a credential without the mark of a limit in its role or scopes."""
+    if "role" in stored:
+        return stored | {"role": stored["role"].removeprefix(f"{LIMITED} ")}
+    return stored | {"scopes": [scope for scope in stored["scopes"] if scope != LIMITED]}
+
+
+def _recorders(record: StoredCredential) -> Recorders:
+    return frozenset(record["recorders"]) if "recorders" in record else None
 
 
 def _validate_name(name: str) -> str:

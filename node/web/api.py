@@ -12,7 +12,7 @@ Source: OpenAPI 3.1.
 import re
 from dataclasses import replace
 from functools import partial
-from typing import Annotated, Any, Final, Literal, TypedDict, cast
+from typing import Annotated, Any, Final, TypedDict, cast
 
 import trio
 from fastapi import APIRouter, Body, Depends, Path, Query, Request
@@ -25,14 +25,27 @@ from node.exits import CheckFailedError, ErrorId, UsageError
 from node.health.calls import STATUS
 from node.health.metrics import format_metrics
 from node.home.data_directory import Home
-from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
+from node.search.selecting import select_sessions
+from node.sessions.calls import (
+    ANNOTATIONS,
+    DELETE,
+    DELETION_PLAN,
+    HOLD,
+    LABEL,
+    NOTE,
+    RELEASE,
+    REMOVE_NOTE,
+    SESSIONS,
+    SessionRow,
+    SessionsArguments,
+)
 from node.sessions.export.proof_page import page_with
-from node.sessions.listing import Selection, list_sessions
-from node.sessions.local import LocalSessions
+from node.sessions.listing import Selection
 from node.sessions.protection import KnownBackups, Protection
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import opened_at
 from node.sharing.calls import DESKS
+from node.web import filter_parameters as by
 from node.web import log_api
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
@@ -41,15 +54,16 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.events import KINDS, ChangeFeed, EventStream, without_codes
 from node.web.openapi import ERROR_RESPONSES, arguments_model, result_model
 from node.web.proofs import build_bundle, warning_headers
-from node.web.request_log import NOT_LOGGED, actor_of, logs
+from node.web.request_log import NOT_LOGGED, actor_of, add_log_details, logs
 from node.web.session_pages.search import api_router as search_router
-from node.web.session_pages.sessions import selection
+from node.web.session_pages.sessions import for_client, selection
 from node.web.streaming import StreamedBody
+from node.web.workstation_limit import APPLIES_LIMIT, SESSIONS_IN_PATH, check_sessions, is_visible, visible_sessions
 
 PAGE_MAX: Final = 1_000
-_DATES: Final = "Give a day in the node's time zone, as `2026-12-31`, or a time, as `2026-12-31T14:30:00+01:00`."
 _SESSION_ID: Final = re.compile("[0-9a-f]{64}")
-_LocalState = Literal["open", "sealed", "incomplete", "replicated", "deleted"]
+_ABOUT_NAMED_SESSIONS: Final = (LABEL, NOTE, REMOVE_NOTE, HOLD, RELEASE, DELETION_PLAN, DELETE)
+"""The calls that concern only the sessions in their argument `session` or `sessions`."""
 _TEXT: Final = {"schema": {"type": "string"}}
 _BINARY: Final = {"schema": {"type": "string", "format": "binary"}}
 
@@ -82,9 +96,14 @@ async def _require_token(who: Authenticated) -> None:
 def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
     """Add the route that forwards requests to a daemon call."""
 
-    async def forward(ask: DaemonClientDep, who: Authenticated, arguments: Any) -> Response:
+    async def forward(request: Request, ask: DaemonClientDep, who: Authenticated, arguments: Any) -> Response:
+        given = arguments.model_dump(exclude_none=True)
+        if call in _ABOUT_NAMED_SESSIONS:
+            await check_sessions(request, [given["session"]] if "session" in given else given.get("sessions", ()))
+        if call is ANNOTATIONS and (visible := await ask.run_in_thread(visible_sessions, who)) is not None:
+            given["sessions"] = sorted(visible)
         actor = {"actor": actor_of(who)} if "actor" in call.arguments.__annotations__ else {}
-        return JSONResponse(await ask(call, arguments.model_dump(exclude_none=True) | actor))
+        return JSONResponse(await ask(call, given | actor))
 
     async def forward_without_arguments(ask: DaemonClientDep, who: Authenticated) -> Response:
         answer = await ask(call)
@@ -97,6 +116,8 @@ def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
     checks = [needs(scope), NOT_LOGGED if route.log_as is None else logs(route.log_as, *route.verbs)]
     if scope is Scope.PAY:
         checks.append(Depends(_require_token))
+    if call in (*_ABOUT_NAMED_SESSIONS, ANNOTATIONS):
+        checks.append(APPLIES_LIMIT)
     router.add_api_route(
         f"/{call.name}",
         forward_without_arguments if route.method == "GET" and call.arguments is NoFields else forward,
@@ -132,35 +153,49 @@ async def metrics(ask: DaemonClientDep) -> Response:
 
 @router.get(
     "/sessions",
-    dependencies=[needs(Scope.READ_SESSIONS), NOT_LOGGED],
+    dependencies=[
+        APPLIES_LIMIT,
+        needs(Scope.READ_SESSIONS),
+        logs("search", once_per=lambda sent: sent.url.query if sent.query_params.get("containing") else ""),
+    ],
     operation_id="sessions",
     responses={200: {"model": result_model(SessionsPage)}},
 )
 async def sessions(
+    request: Request,
     ask: DaemonClientDep,
+    who: Authenticated,
     limit: Annotated[int, Query(ge=1, le=PAGE_MAX, description=f"The page size, from 1 to {PAGE_MAX:,}.")] = 100,
     before: Annotated[str, Query(description="The `next` of the previous page.")] = "",
     *,
-    first: Annotated[str, Query(alias="from", description=f"Running at this time or later. {_DATES}")] = "",
-    last: Annotated[str, Query(alias="to", description="Running at this time or earlier.")] = "",
+    first: by.From = "",
+    last: by.To = "",
     search: Annotated[
         str, Query(description="Text in the label, a note or the reason for a hold, or the start of the ID.")
     ] = "",
-    state: Annotated[list[_LocalState], Query(default_factory=list, description="In one of these states.")],
-    held: Annotated[bool, Query(description="List only the sessions on legal hold.")] = False,
+    state: by.States,
+    held: by.Held = False,
+    recorder: by.Recorders,
+    guest: by.Guest = "",
+    containing: Annotated[str, Query(description="Words that `GET /api/v1/search` finds in the session.")] = "",
 ) -> Response:
     """List the sessions that match all given filters, with their replication state and protection, one page at a time.
 
     Requires the scope `read:sessions`.
     """
-    if first or last or search or state or held:
-        filters = selection(first, last, search, state, held=held)
+    filters = replace(
+        for_client(who, selection(first, last, search, state, held=held), recorder, guest), words=containing
+    )
+    if not filters.is_everything:
+        await check_sessions(request, [before] if before else [])
         rows = await ask.run_in_thread(_matching_rows, replace(filters, last=limit + 1, is_local=True), before)
     else:
         wanted: SessionsArguments = {"limit": limit + 1}
         if before:
             wanted["before"] = before
         rows = (await ask(SESSIONS, wanted))["sessions"][::-1]
+    if containing and rows:
+        add_log_details(request, session=" ".join(row["session"] for row in rows[:limit]))
     following = rows[limit - 1]["session"] if len(rows) > limit else None
     backups = await trio.to_thread.run_sync(KnownBackups.load, ask.home.backups)
     listed: list[SessionWithProtection] = [{**row, "protection": backups.protection(row)} for row in rows[:limit]]
@@ -177,14 +212,14 @@ def _matching_rows(home: Home, wanted: Selection, before: str) -> list[SessionRo
                 "no such session: set before to the `next` of the previous page", ErrorId.SESSION_NOT_FOUND
             )
         wanted = replace(wanted, before=(opened_at(opening), before))
-    rows = list_sessions(LocalSessions.of(home), wanted).rows
+    rows = select_sessions(home, wanted).rows
     fields = SessionRow.__annotations__
     return [cast(SessionRow, {name: value for name, value in row.items() if name in fields}) for row in reversed(rows)]
 
 
 @router.get(
     "/sessions/{session}/proof",
-    dependencies=[needs(Scope.READ_PROOFS), logs("export")],
+    dependencies=[SESSIONS_IN_PATH, needs(Scope.READ_PROOFS), logs("export")],
     operation_id="proof",
     response_class=Response,
     responses={200: {"content": {"application/x-tar": _BINARY, "text/html": _TEXT}}},
@@ -210,7 +245,7 @@ async def proof(
 
 @router.get(
     "/events",
-    dependencies=[needs(Scope.READ_SESSIONS), NOT_LOGGED],
+    dependencies=[APPLIES_LIMIT, needs(Scope.READ_SESSIONS), NOT_LOGGED],
     operation_id="events",
     response_class=Response,
     responses={200: {"content": {"text/event-stream": _TEXT}}},
@@ -224,7 +259,8 @@ async def events(
     """Stream changes of sessions, shared desktops and the node as server-sent events.
 
     The stream starts with the current state. To resume without missing a change, send the last event's `id` in the
-    header `Last-Event-ID`. Requires the scope `read:sessions`.
+    header `Last-Event-ID`. A token that is limited to some workstations gets only the events of their sessions.
+    Requires the scope `read:sessions`.
     """
     changes: ChangeFeed = request.app.state.changes
     last = request.headers.get("last-event-id") or since
@@ -232,5 +268,8 @@ async def events(
     if not kinds <= KINDS:
         raise UsageError(f"the parameter `only` accepts these kinds of events: {', '.join(sorted(KINDS))}")
     may = partial(still_has_scope, request, Scope.READ_SESSIONS)
-    stream = changes.stream(last, may, kinds, with_codes=Scope.OPERATE in who.scopes)
+    kinds = kinds & {"session"} if who.is_limited else kinds
+    stream = changes.stream(
+        last, may, kinds, with_codes=Scope.OPERATE in who.scopes, shows=partial(is_visible, request)
+    )
     return EventStream(stream, changes.watching, rate_limit_key(who))

@@ -35,6 +35,7 @@ from node.web.request_log import RequestLogMiddleware
 from node.web.session_pages.descriptions import Descriptions
 from node.web.session_pages.session import player_router
 from node.web.session_pages.thumbnails import Thumbnails
+from node.web.session_sets import SessionSets
 
 
 async def check_query(request: Request) -> None:
@@ -82,6 +83,7 @@ def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     app.state.descriptions, app.state.thumbnails = Descriptions(home), Thumbnails(home, app.state.recordings)
     app.state.addition = app.state.online_check = None
     app.state.has_onion = has_onion
+    app.state.session_sets, app.state.recording_nodes = SessionSets(), {}
     app.state.diagnoses = Diagnoses(home)
     app.state.decoding = trio.CapacityLimiter(1)  # thumbnails must not starve a recorder
     app.state.exporting = trio.Lock()  # deriving a key from a passphrase needs much memory

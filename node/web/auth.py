@@ -21,6 +21,7 @@ from node.tor.onion import SUFFIX
 from node.wallet.passphrases import vault_bytes
 from node.wallet.vault import needs_passphrase
 from node.web.accounts import Accounts, Scope, Visitor
+from node.web.workstation_limit import admits
 
 FIELDS_MAX: Final = 100
 BOUNDARY: Final = re.compile(r'multipart/form-data\s*;\s*boundary="?([!-~]{1,70}?)"?\s*$', re.IGNORECASE)
@@ -152,15 +153,16 @@ def rate_limit_key(who: Visitor) -> str:
 
 
 def still_has_scope(request: Request, scope: Scope) -> bool:
-    """Return whether the client still has a scope, so that a streaming response ends when its token is revoked."""
+    """Return whether the client still has a scope and the same workstations, so that a streaming response can end."""
     visitor = identify(request)
-    return visitor is not None and scope in visitor.scopes
+    return visitor is not None and scope in visitor.scopes and visitor.recorders == request.state.visitor.recorders
 
 
 async def visitor(request: Request) -> Visitor:
     """Authenticate a request.
 
-    Raises NotAuthenticatedError, RateLimitError, or CheckFailedError if the CSRF token is wrong.
+    Raises NotAuthenticatedError, RateLimitError, CheckFailedError if the CSRF token is wrong, or the errors of a limit
+    to some workstations.
     """
     visitor = identify(request)
     if visitor is None:
@@ -176,6 +178,11 @@ async def visitor(request: Request) -> Visitor:
                 "this form came from another site or from an earlier login: reload the page", ErrorId.FORM_OUTDATED
             )
     request.state.visitor = visitor
+    if not await admits(request, visitor):
+        raise MissingScopeError(
+            "this is not available to an account or token that is limited to some workstations",
+            ErrorId.WORKSTATIONS_LIMITED,
+        )
     return visitor
 
 

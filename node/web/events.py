@@ -43,6 +43,10 @@ NODE_FIELDS: Final = ("peers", "sessions", "sessions_replicated", "sessions_miss
 """The status fields in `node` events. Fields that change with every poll are left out."""
 
 
+async def _shows_all(_session: str) -> bool:
+    return True
+
+
 class _PollThrottle:
     """A throttle that runs one poll at a time and skips a poll that follows another too closely."""
 
@@ -92,12 +96,18 @@ class ChangeFeed:
         """The number of open streams, by account or token."""
 
     async def stream(
-        self, last: str, may: Callable[[], bool], kinds: frozenset[str] = KINDS, *, with_codes: bool = False
+        self,
+        last: str,
+        may: Callable[[], bool],
+        kinds: frozenset[str] = KINDS,
+        *,
+        with_codes: bool = False,
+        shows: Callable[[str], Awaitable[bool]] = _shows_all,
     ) -> AsyncIterator[str]:
         """Yield the events after the ID `last`, for as long as `may` returns true.
 
         If `last` is "now", yield only future changes. If it is unknown, start with the current state of everything.
-        `with_codes` includes the guests' verification codes.
+        `with_codes` includes the guests' verification codes. `shows` says whether the client may know of a session.
         """
         life, _, number = last.partition("-")
         seen = int(number) if life == self._life and number.isdecimal() else 0
@@ -113,7 +123,8 @@ class ChangeFeed:
                     dropped = self._dropped
                     async with aclosing(self._unchanged(may)) as rows:
                         async for row in rows:
-                            yield self._event(seen, "session", row)
+                            if await shows(row["session"]):
+                                yield self._event(seen, "session", row)
                     listed = dropped
             is_listed = "session" not in kinds or max(listed, seen) >= self._dropped
             events = sorted(
@@ -121,9 +132,11 @@ class ChangeFeed:
                 for (kind, _), (at, data) in self._latest.items()
                 if is_listed and at > seen and kind in kinds
             )
-            for seen, kind, data in events:
-                yield self._event(seen, kind, without_codes(data) if kind == "desk" and not with_codes else data)
-            if events:
+            shown = [(at, kind, data) for at, kind, data in events if kind != "session" or await shows(data["session"])]
+            for at, kind, data in shown:
+                yield self._event(at, kind, without_codes(data) if kind == "desk" and not with_codes else data)
+            seen = events[-1][0] if events else seen
+            if shown:
                 quiet_since = trio.current_time()
             elif trio.current_time() - quiet_since > KEEPALIVE_S:
                 quiet_since = trio.current_time()

@@ -11,11 +11,12 @@ from node.admin_log.export import export_log
 from node.admin_log.search import AdminLogPage, LogQuery, search_log
 from node.exits import CheckFailedError
 from node.web.accounts import Scope
-from node.web.auth import needs
+from node.web.auth import Authenticated, needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.openapi import ErrorBody, result_model
 from node.web.request_log import NOT_LOGGED
 from node.web.streaming import StreamedBody
+from node.web.workstation_limit import APPLIES_LIMIT, visible_sessions
 
 _Outcome = Literal["", "started", "succeeded", "refused", "failed"]
 PAGE_MAX: Final = 1_000
@@ -40,10 +41,14 @@ class _JsonLinesResponse(StreamedBody):
 
 
 @router.get(
-    "/log", dependencies=[NOT_LOGGED], operation_id="log", responses={200: {"model": result_model(AdminLogPage)}}
+    "/log",
+    dependencies=[APPLIES_LIMIT, NOT_LOGGED],
+    operation_id="log",
+    responses={200: {"model": result_model(AdminLogPage)}},
 )
 async def log(
     ask: DaemonClientDep,
+    who: Authenticated,
     search: Annotated[str, Query(description="Words that must all occur in the actor, action or details.")] = "",
     session: Annotated[str, Query(description="A session's ID or ID prefix.")] = "",
     outcome: Annotated[_Outcome, Query(description="`started`, `succeeded`, `refused` or `failed`.")] = "",
@@ -53,7 +58,7 @@ async def log(
     before: Annotated[int, Query(ge=0, description="The `next` of the previous page.")] = 0,
 ) -> Response:
     """Search the administrative log, one page at a time. Requires the scope `read:log`."""
-    query = LogQuery(search, session, outcome, since, until or None)
+    query = LogQuery(search, session, outcome, since, until or None, await ask.run_in_thread(visible_sessions, who))
     page = await ask.run_in_thread(lambda home: search_log(home.admin_log, query, limit, before or None))
     return JSONResponse(page)
 

@@ -16,6 +16,7 @@ from node.web.forms.refusals import refusals_of
 from node.web.forms.state import RefusedForm
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, logs
+from node.web.workstation_limit import OWN_LOGIN
 
 router: Final = APIRouter(include_in_schema=False)
 link_router: Final = APIRouter(include_in_schema=False)
@@ -68,7 +69,7 @@ async def sign_in_with_link(request: Request, secret: str) -> Response:
     return _start_login(request, accounts(request).redeem_link(secret), own_page(request.query_params.get("next", "")))
 
 
-@router.post("/logout", dependencies=[logs("sign out")])
+@router.post("/logout", dependencies=[OWN_LOGIN, logs("sign out")])
 async def sign_out(request: Request) -> Response:
     """End the current login."""
     await visitor(request)

@@ -20,6 +20,7 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.process import web_urls
 from node.web.rendering import page, see_other
 from node.web.request_log import add_log_details, logs
+from node.web.workstation_limit import SESSIONS_IN_PATH
 
 router: Final = APIRouter(include_in_schema=False)
 _ITEMS_IN_HEADER: Final = 3
@@ -58,7 +59,8 @@ def _closed_session_id(home: Home, wanted: str) -> str:
 
 
 @router.post(
-    "/sessions/{wanted}/link", dependencies=[needs(Scope.OPERATE), needs(Scope.READ_PROOFS), logs("create proof link")]
+    "/sessions/{wanted}/link",
+    dependencies=[SESSIONS_IN_PATH, needs(Scope.OPERATE), needs(Scope.READ_PROOFS), logs("create proof link")],
 )
 async def create_proof_link(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Create a link to a session's proof and show it once."""
@@ -69,7 +71,9 @@ async def create_proof_link(request: Request, ask: DaemonClientDep, wanted: str)
     return page(request, "proof_link.html", session=session, url=f"{base_url}proof/{secret}", warnings=warnings)
 
 
-@router.post("/sessions/{wanted}/unlink", dependencies=[needs(Scope.OPERATE), logs("revoke proof links")])
+@router.post(
+    "/sessions/{wanted}/unlink", dependencies=[SESSIONS_IN_PATH, needs(Scope.OPERATE), logs("revoke proof links")]
+)
 async def revoke_proof_links(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Revoke all links to a session's proof."""
     session = await ask.run_in_thread(_closed_session_id, wanted)

@@ -23,13 +23,14 @@ from starlette.types import ASGIApp, Message, Receive, Send
 from node.admin_log.details import loggable
 from node.admin_log.entries import FAILED, REFUSED, STARTED, SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
-from node.exits import ErrorId, UnavailableError, UsageError, reason
+from node.exits import ErrorId, NotFoundError, UnavailableError, UsageError, reason
 from node.web.accounts import NAME, Scope, Visitor
 from node.web.auth import RateLimitError, RequestRateLimiter, bearer_token, form, identify
 from node.web.forms.refusals import refusals_of
 from node.web.forms.state import RefusedForm
 from node.web.middleware import is_upload
 from node.web.rendering import error_page
+from node.web.session_sets import is_set_name
 
 ANONYMOUS: Final = "anonymous"
 VIEWING_S: Final = 600
@@ -311,6 +312,9 @@ class _LoggedRequest:
             details = loggable(
                 fields | path | ({"session": path["wanted"].replace(",", " ")} if "wanted" in path else {})
             )
+            if is_set_name(path.get("wanted", "")):
+                with suppress(NotFoundError):
+                    details["session"] = " ".join(request.app.state.session_sets.get(who, path["wanted"]).names)
         action = declared_log(request.scope["route"]).action_for(fields.get("do")) or "use token"
         via = "web" if bearer_token(request) is None else "api"
         return AdminEvent(actor_of(who), via, action, outcome, details | request.state.log_details, self._start)

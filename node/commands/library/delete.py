@@ -213,7 +213,7 @@ def define_delete(parser: CommandParser) -> None:
     )
     add_yes(parser)
     add_filters(parser)
-    parser.keep_abbreviations("--unknown", "--help", "--home")
+    parser.keep_abbreviations("--unknown", "--help", "--home", "--reason")
     parser.add_argument(
         "--unknown",
         action="store_true",

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Callable
 
 from node.backup_destinations.registry import load_destinations
-from node.commands.library.session_filters import add_filters, has_filters, is_changeable, matching_sessions
+from node.commands.library.session_filters import add_filters, has_filters, matching_sessions
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.exits import DONE, NotFoundError, UsageError
 from node.home.data_directory import Home
@@ -23,6 +23,7 @@ from node.sessions.calls import (
     SessionTextArguments,
 )
 from node.sessions.id_prefix import is_id_prefix
+from node.sessions.listing import is_changeable
 from node.sessions.local_fallback import NodeCaller
 from node.text.console import Console, format_count
 
@@ -127,7 +128,7 @@ def _print_result(
 def _add_selection(parser: CommandParser) -> None:
     parser.add_argument("session", metavar="SESSION", nargs="*", help=SESSION_HELP)
     add_filters(parser)
-    parser.keep_abbreviations("--help", "--home")
+    parser.keep_abbreviations("--help", "--home", "--reason", "--release")
 
 
 def _take_label(args: argparse.Namespace, words: list[str]) -> None:
@@ -170,7 +171,11 @@ def define_hold(parser: CommandParser) -> None:
         "A session on legal hold cannot be deleted, either by `delete` or by the retention period. "
         "A hold on the session of another paired device is only requested until that device confirms it. "
         "A released hold stays visible in `lucid-node sessions`, with who released it, when and why.",
-        examples=['lucid-node hold last --reason "case 17"', "lucid-node hold last --release --reason settled"],
+        examples=[
+            'lucid-node hold last --reason "case 17"',
+            'lucid-node hold --recorder ann --on 2026-10..2026-12 --reason "case 17"',
+            "lucid-node hold last --release --reason settled",
+        ],
     )
     _add_selection(parser)
     parser.add_argument(

@@ -3,9 +3,8 @@
 import argparse
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
-from node.commands import date_options
+from node.commands.library.session_filters import add_search_filters, read_filters
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.control.client import ask
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
@@ -14,7 +13,6 @@ from node.home.peer_names import PeerNames
 from node.search.calls import (
     KINDS,
     PAGE,
-    SEARCH,
     SEARCH_INDEXING,
     SearchArguments,
     SearchHit,
@@ -22,15 +20,11 @@ from node.search.calls import (
     SearchResults,
 )
 from node.search.languages import ocr_state, packages
-from node.sessions.local_fallback import ask_or_run_locally
+from node.search.selecting import search_selection
+from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
 from node.text.console import Console, clock, format_count, format_time
 from pipeline.system_packages import install_command
-
-if TYPE_CHECKING:
-    from node.control.server import ControlServer
-    from node.sessions.index.annotations import Annotations
-    from node.sessions.open_home import OpenHome
 
 
 def search(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -52,11 +46,7 @@ def _search(args: argparse.Namespace, home: Home, console: Console) -> int:
     arguments = SearchArguments(
         query=query, content=True, kind=args.kind or "", session=args.session or "", limit=args.limit, after=args.after
     )
-    if args.since is not None:
-        arguments["since"] = args.since
-    if args.until is not None:
-        arguments["until"] = args.until
-    results = ask_or_run_locally(home, SEARCH, arguments, args.passphrase_file, _register)
+    results = search_selection(home, read_filters(args), arguments, NodeCaller(home, args.passphrase_file))
     if query:
         for line in _result_lines(results, PeerNames(home.names), is_one_session=bool(args.session)):
             console.say(line)
@@ -66,12 +56,6 @@ def _search(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.warn("the result is incomplete, because a part of the search index cannot be read")
     console.result(results)
     return UNAVAILABLE if is_incomplete else DONE
-
-
-def _register(opened: "OpenHome", annotations: "Annotations", control: "ControlServer") -> None:
-    from node.search.api import SearchApi  # not needed if a daemon answers
-
-    SearchApi(opened, annotations).register(control)
 
 
 def _result_lines(results: SearchResults, names: PeerNames, *, is_one_session: bool) -> Iterator[str]:
@@ -182,6 +166,7 @@ def define_search(parser: CommandParser) -> None:
         examples=[
             "lucid-node search invoice 4711",
             "lucid-node search '\"final notice\"' --since 2026-12-01",
+            "lucid-node search invoice --recorder ann",
             "lucid-node search --kind file setup.exe",
             "lucid-node search --on",
             "lucid-node search --index",
@@ -191,15 +176,6 @@ def define_search(parser: CommandParser) -> None:
     parser.add_argument("--kind", metavar="KIND", choices=KINDS, help=f"find only one kind of hit: {', '.join(KINDS)}")
     parser.keep_abbreviations("--session")
     parser.add_argument("--session", metavar="SESSION", help=f"list all hits in this session: {SESSION_HELP}")
-    parser.add_argument(
-        "--since",
-        metavar="DATE",
-        type=date_options.since,
-        help='only sessions that started at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
-    )
-    parser.add_argument(
-        "--until", metavar="DATE", type=date_options.until, help="only sessions that started at this time or earlier"
-    )
     parser.add_argument(
         "--limit",
         metavar="N",
@@ -216,4 +192,5 @@ def define_search(parser: CommandParser) -> None:
         "rebuild": "remove the index and build it again",
     }.items():
         actions.add_argument(f"--{action}", dest="action", action="store_const", const=action, help=text)
-    date_options.add_time_zone(parser)
+    add_search_filters(parser)
+    parser.keep_abbreviations("--since", "--limit", "--rebuild", "--help", "--home")

@@ -1,4 +1,4 @@
-"""The options that select sessions for `sessions`, `label`, `hold` and `delete`."""
+"""The options that select sessions for `sessions`, `search`, `label`, `hold`, `export` and `delete`."""
 
 import argparse
 from dataclasses import replace
@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING, Final
 from node.commands import date_options
 from node.commands.options import CommandParser, SingleValue
 from node.exits import ErrorId, NotFoundError, UsageError
-from node.sessions.listing import STATES, ListedSession, Selection, list_sessions
-from node.sessions.local import LocalSessions
+from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
+from node.search.selecting import select_sessions
+from node.sessions.listing import STATES, ListedSession, Selection, SessionList, is_changeable
+from node.sessions.workstations import THIS, Workstation, is_node_prefix, source_workstations, workstation_of
 from node.text import value_parsers
 from node.text.console import Console, format_count
 from node.text.ordinary_text import fold_text
@@ -16,7 +19,10 @@ from node.text.ordinary_text import fold_text
 if TYPE_CHECKING:
     from node.sessions.local_fallback import NodeCaller
 
-_VALUES: Final = ("last", "on", "since", "until", "longer_than", "shorter_than", "state", "label", "search")
+_VALUES: Final = (
+    *("last", "on", "since", "until", "longer_than", "shorter_than", "state"),
+    *("label", "search", "recorder", "guest", "containing"),
+)
 _IDS_SHOWN: Final = 5
 
 
@@ -29,6 +35,7 @@ def read_filters(args: argparse.Namespace, page: int | None = None) -> Selection
     """Build the selection from the options, limited to a `page` by default. Raise UsageError if they conflict."""
     if args.last is not None and args.all:
         raise UsageError("--all and --last N cannot be combined: use one of them")
+    _refuse_empty(args, "recorder", "guest", "containing")
     spans = [span for span in (args.on, (args.since, args.until)) if span is not None]
     ends = [end for _, end in spans if end is not None]
     return Selection(
@@ -41,23 +48,25 @@ def read_filters(args: argparse.Namespace, page: int | None = None) -> Selection
         states=frozenset(args.state or ()),
         held=args.held,
         last=page if args.last is None and not args.all else args.last,
+        recorders=frozenset(map(fold_text, args.recorder or ())),
+        guest=args.guest or "",
+        words=args.containing or "",
     )
 
 
 def matching_sessions(
     args: argparse.Namespace, caller: "NodeCaller", console: Console, *, is_local: bool = False
 ) -> list[ListedSession]:
-    """Return the sessions that a command is to change. Raise CommandError if there are none."""
-    for name in ("label", "search"):
-        if getattr(args, name) is not None and not fold_text(getattr(args, name)):  # such as an accent on its own
-            raise UsageError(f"an empty --{name} would match every session: give a text, or use --all")
+    """Return the sessions that a command is to change or export, the newest last. Raise CommandError without any."""
+    _refuse_empty(args, "label", "search")
     wanted = replace(read_filters(args), is_local=is_local)
     caller.home.check()
-    sessions = LocalSessions.of(caller.home)
-    rows = list_sessions(sessions, wanted, caller.unlock).rows
+    listed = select_sessions(caller.home, wanted, caller)
+    rows = listed.rows
     in_local_time = replace(read_filters(argparse.Namespace(**vars(args) | args.local_dates)), is_local=is_local)
     if in_local_time != wanted:
-        _warn_of_local_time(console, rows, list_sessions(sessions, in_local_time, caller.unlock).rows)
+        _warn_of_local_time(console, rows, select_sessions(caller.home, in_local_time, caller).rows)
+    warn_of_omissions(caller.home, wanted, listed, console)
     if not rows:
         if args.since is not None and args.until is not None and args.since >= args.until:
             raise NotFoundError("--since is later than --until: swap the dates", ErrorId.DATES_REVERSED)
@@ -65,9 +74,35 @@ def matching_sessions(
     return rows
 
 
-def is_changeable(row: ListedSession) -> bool:
-    """Return whether a session still exists, or still has a hold to release."""
-    return row["state"] != "deleted" or row["legal_hold"]
+def _refuse_empty(args: argparse.Namespace, *names: str) -> None:
+    for name in names:
+        given = getattr(args, name)
+        texts = [given] if isinstance(given, str) else given or []
+        if not all(map(fold_text, texts)):  # such as an accent on its own
+            raise UsageError(f"an empty --{name} would match every session: give a text, or use --all")
+
+
+def warn_of_omissions(home: Home, wanted: Selection, listed: SessionList, console: Console) -> None:
+    """Warn if the filters may have left out sessions that the user meant."""
+    if listed.undecided:
+        console.warn(
+            f"{_name(listed.undecided)} may match too, but the filters cannot tell for a session that is still open, "
+            "not indexed or on another device: name any that you mean"
+        )
+        console.json_warnings["undecided"] = listed.undecided
+    if not wanted.recorders and not wanted.search:
+        return
+    names = PeerNames(home.names).all()
+    if wanted.search in map(fold_text, names.values()):
+        console.warn(
+            "--search reads only labels, notes and holds: to select by that name, use --recorder or --guest instead"
+        )
+    seen = [Workstation(*named) for named in names.items()]
+    seen += [workstation_of(row["stored_on"]) for row in listed.rows if row["stored_on"]]
+    for name in sorted(wanted.recorders - {THIS}):
+        if not is_node_prefix(name, name) and not any(each.is_called(name) for each in seen):
+            known = dict.fromkeys([*(each.title for each in source_workstations(home)), THIS])
+            console.warn(f"no matching session is from a workstation {name!r}: this library has {', '.join(known)}")
 
 
 def _warn_of_local_time(console: Console, utc_rows: list[ListedSession], local_rows: list[ListedSession]) -> None:
@@ -103,6 +138,27 @@ def add_filters(parser: CommandParser, all_help: str = "all sessions", *, only_l
         type=date_options.span,
         help="running on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
     )
+    _add_shared_filters(parser, filters, once)
+    filters.add_argument(
+        "--search",
+        metavar="TEXT",
+        action=once,
+        help="with this text in the label, a note or the reason for a hold, or at the start of the ID",
+    )
+    filters.add_argument(
+        "--containing", metavar="WORDS", action=once, help="in which `lucid-node search WORDS` finds something"
+    )
+
+
+def add_search_filters(parser: CommandParser) -> None:
+    """Add the filters that `search` has. Its own options take the place of the others."""
+    _add_shared_filters(parser, parser.add_argument_group("filters"), "store")
+    parser.set_defaults(last=None, all=False, on=None, search=None, containing=None)
+
+
+def _add_shared_filters(
+    parser: CommandParser, filters: argparse._ArgumentGroup, once: str | type[argparse.Action]
+) -> None:
     filters.add_argument(
         "--since",
         metavar="DATE",
@@ -135,9 +191,16 @@ def add_filters(parser: CommandParser, all_help: str = "all sessions", *, only_l
         "--label", metavar="TEXT", action=once, help="with this text in the label, ignoring case and accents"
     )
     filters.add_argument(
-        "--search",
-        metavar="TEXT",
+        "--recorder",
+        "--workstation",
+        metavar="NAME",
+        action="append",
+        help=f"recorded by the workstation with this name or ID prefix, or by `{THIS}` node; can be repeated",
+    )
+    filters.add_argument(
+        "--guest",
+        metavar="NAME",
         action=once,
-        help="with this text in the label, a note or the reason for a hold, or at the start of the ID",
+        help="visited by a guest or device with these whole words in its name, or with this ID prefix",
     )
     date_options.add_time_zone(parser)

@@ -1,21 +1,22 @@
 """The `sessions` command: list local sessions and those of paired devices, with their annotations.
 
 Annotations are encrypted on disk. A running daemon supplies them; otherwise they are decrypted if a passphrase file is
-available. The command never prompts, because listing sessions needs no keys. The legal hold flag is not encrypted.
+available. The command prompts only for `--guest` and `--containing`, because listing sessions needs no keys. The legal
+hold flag is not encrypted.
 """
 
 import argparse
 from collections.abc import Iterator
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from consensus.ids import Millis
-from node.commands.library.session_filters import add_filters, read_filters
+from node.commands.library.session_filters import add_filters, has_filters, read_filters, warn_of_omissions
 from node.commands.options import CommandParser, not_logged
 from node.control.client import NoDaemonError, ask
 from node.exits import DONE, UnavailableError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
+from node.search.selecting import select_sessions
 from node.sessions.calls import (
     CHAIN_SESSIONS,
     ChainSessionsArguments,
@@ -23,9 +24,11 @@ from node.sessions.calls import (
     SessionAnchors,
     SessionHoldRelease,
 )
-from node.sessions.listing import ListedSession, SessionExtent, extents_of, list_sessions
+from node.sessions.listing import ListedSession, SessionExtent, extents_of
 from node.sessions.local import LocalSessions
+from node.sessions.local_fallback import NodeCaller
 from node.sessions.protection import describe_protection
+from node.sessions.workstations import workstation_of
 from node.text.console import Console, clock, format_count, format_local_time, size
 
 if TYPE_CHECKING:
@@ -41,8 +44,12 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.chain:
         return _list_chain(args, home, console)
     wanted = read_filters(args, PAGE if console.is_live else None)
-    unlock = partial(_keys_without_prompt, home, args.passphrase_file)
-    rows, more, annotated, has_local = list_sessions(LocalSessions.of(home), wanted, unlock)
+    caller = NodeCaller(home, args.passphrase_file)
+    listed = select_sessions(
+        home, wanted, caller, lambda: caller.secrets or _keys_without_prompt(home, args.passphrase_file)
+    )
+    warn_of_omissions(home, wanted, listed, console)
+    rows, more, annotated, has_local, _ = listed
     has_network = home.network.exists()
     if rows:
         columns = f"{'copies':>7}{'sealed':>12}  chain" if has_network else f"{'sealed':>12}  protection"
@@ -53,7 +60,7 @@ def run_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not rows:
         console.say(
             "No sessions yet: `lucid-node record` creates one."
-            if not has_local
+            if not has_local and (args.all or not has_filters(args))
             else "No session matches: `lucid-node sessions` lists all."
         )
     if more:
@@ -179,7 +186,9 @@ def _origin_lines(row: ListedSession) -> Iterator[str]:
             yield f"  its recorder deleted {what}, at {format_local_time(gone['at'])}{why}"
     if row["chunks"] is None and (where := row["stored_on"]) is not None:
         length = "" if where["length_ms"] is None else f", {clock(where['length_ms'] / 1000)} long"
-        yield f"  recorded on {where['name'] or where['node'][:12]}{length}"
+        place = "stored" if "recorder" in where else "recorded"
+        by = f"recorded by {workstation_of(where).title}, " if "recorder" in where else ""
+        yield f"  {by}{place} on {where['name'] or where['node'][:12]}{length}"
     words = {"delivered": "delivered to", "unconfirmed": "not confirmed by", "deleted": "deleted in"}
     yield from (f"  {words[state]} the archive {name}" for name, state in (row["archives"] or {}).items())
 
@@ -222,6 +231,7 @@ def define_sessions(parser: CommandParser) -> None:
             "lucid-node sessions",
             "lucid-node sessions --since yesterday --longer-than 5m",
             "lucid-node sessions --on 2026-12 --state open,incomplete",
+            "lucid-node sessions --recorder ann --on 2026-10..2026-12",
             "lucid-node sessions --chain",
         ],
     )
@@ -238,3 +248,4 @@ def define_sessions(parser: CommandParser) -> None:
         help="with --chain: go back this many epochs, which are hours on mainnet (default: 720)",
     )
     add_filters(parser, "all sessions, even on a terminal", only_lists=True)
+    parser.keep_abbreviations("--chain")

@@ -2,6 +2,7 @@
 
 import argparse
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -10,10 +11,13 @@ from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
 from node.health.calls import STATUS
 from node.home.data_directory import Home
+from node.home.peer_names import PeerNames
+from node.sessions.workstations import THIS, resolve_workstations
 from node.text.console import Console, format_time
 from node.wallet.passphrases import new_passphrase
 from node.wallet.sign_in_factors import otpauth
-from node.web.accounts import LINK_S, Accounts, Scope
+from node.wallet.web_credentials import StoredCredential
+from node.web.accounts import LINK_S, Accounts, Recorders, Scope
 
 ROLES: Final = ("observer", "auditor", "reviewer", "operator")
 SCOPES: Final = ("read:sessions", "read:proofs", "watch", "operate", "pay", "read:log")
@@ -61,15 +65,51 @@ def add_account(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(
             "an account needs a passphrase: put one in a file and pass that with --account-passphrase-file"
         )
+    recorders = _limit(args, home)
     phrase = new_passphrase(args.account_passphrase_file, f"the account {args.name}", for_others=True)
-    secret = known.add(args.name, args.role, phrase)
+    secret = known.add(args.name, args.role, phrase, recorders=recorders)
     url = otpauth(args.name, secret)
     console.say(f"{args.name} can sign in as {args.role} with the passphrase and a TOTP code.")
+    _print_limit(home, recorders, console)
     console.say("Add this to an authenticator app now; it is not shown again:")
     console.say(f"  {url}")
     _draw(console, url)
-    console.result({"name": args.name, "role": args.role, "otpauth": url})
+    console.result({"name": args.name, "role": args.role, "otpauth": url, **_limit_json(recorders)})
     return DONE
+
+
+def limit_account(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Choose the workstations whose sessions an account may see."""
+    known = _accounts(home)
+    had_operator = bool(known.operators())
+    known.limit(args.name, recorders := _limit(args, home))
+    if had_operator and not known.operators():
+        console.warn("warning: that was the last operator account: sign in with `lucid-node web link` to add another")
+    console.say(f"The account {args.name} is {'not ' if recorders is None else ''}limited to some workstations.")
+    _print_limit(home, recorders, console)
+    console.result({"name": args.name, **_limit_json(recorders)})
+    return DONE
+
+
+def _limit(args: argparse.Namespace, home: Home) -> Recorders:
+    return None if args.recorder is None else resolve_workstations(home, args.recorder)
+
+
+def _limit_json(recorders: Recorders) -> dict[str, list[str]]:
+    return {} if recorders is None else {"recorders": sorted(recorders)}
+
+
+def _print_limit(home: Home, recorders: Recorders, console: Console) -> None:
+    if recorders is not None:
+        console.say(f"It sees only the sessions of {_name_workstations(home, recorders)}.")
+
+
+def _name_workstations(home: Home, recorders: Iterable[str]) -> str:
+    return ", ".join(sorted(map(PeerNames(home.names).title, recorders)))
+
+
+def _limit_column(home: Home, credential: StoredCredential) -> str:
+    return f"  only {_name_workstations(home, credential['recorders'])}" if "recorders" in credential else ""
 
 
 def remove_account(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -98,7 +138,7 @@ def list_accounts(_args: argparse.Namespace, home: Home, console: Console) -> in
     """List the accounts and their roles."""
     accounts = _accounts(home).all()
     for one in accounts:
-        console.say(f"{one['name']:<32}  {one['role']}")
+        console.say(f"{one['name']:<32}  {one['role']}{_limit_column(home, one)}")
     if not accounts:
         console.say("There are no accounts: `lucid-node web account add NAME` creates one.")
     for error in _accounts(home).damage("accounts"):
@@ -109,10 +149,12 @@ def list_accounts(_args: argparse.Namespace, home: Home, console: Console) -> in
 
 def add_token(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create an API token and print it once."""
-    token = _accounts(home).issue_token(args.name, frozenset(map(Scope, args.scope)))
+    known, recorders = _accounts(home), _limit(args, home)
+    token = known.issue_token(args.name, frozenset(map(Scope, args.scope)), recorders)
     console.say(f"Token {args.name} with the scopes {', '.join(args.scope)}; it is not shown again:")
     console.say(f"  {token}")
-    console.result({"name": args.name, "scopes": args.scope, "token": token})
+    _print_limit(home, recorders, console)
+    console.result({"name": args.name, "scopes": args.scope, "token": token, **_limit_json(recorders)})
     return DONE
 
 
@@ -128,7 +170,8 @@ def list_tokens(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the API tokens and their scopes."""
     tokens = _accounts(home).tokens()
     for one in tokens:
-        console.say(f"{one['name']:<32}  since {format_time(1_000 * one['made'])}  {', '.join(one['scopes'])}")
+        since, scopes = format_time(1_000 * one["made"]), ", ".join(one["scopes"])
+        console.say(f"{one['name']:<32}  since {since}  {scopes}{_limit_column(home, one)}")
     if not tokens:
         console.say("There are no API tokens: `lucid-node web token add NAME --scope read:sessions` creates one.")
     for error in _accounts(home).damage("tokens"):
@@ -168,6 +211,7 @@ def _define_account(parser: CommandParser) -> None:
     parser.add_command(
         "add", "add an account with a passphrase and TOTP two-factor authentication", _define_account_add
     )
+    parser.add_command("limit", "choose the workstations whose sessions an account sees", _define_account_limit)
     parser.add_command("remove", "remove an account and sign it out", _define_account_remove)
     parser.add_command("recovery-codes", "create one-time codes for a lost TOTP device", _define_account_recovery)
     parser.add_command("list", "list the accounts and their roles", _define_account_list)
@@ -182,6 +226,32 @@ def _define_account_add(parser: CommandParser) -> None:
         metavar="FILE",
         help="read the account's passphrase from this file (default: prompt)",
     )
+    _add_recorder(parser)
+    parser.keep_abbreviations("--role")
+
+
+def _add_recorder(options: argparse._ActionsContainer) -> None:
+    options.add_argument(
+        "--recorder",
+        "--workstation",
+        metavar="NAME",
+        action="append",
+        help=f"allow only the sessions of the workstation with this name or ID prefix, or of `{THIS}` node, and "
+        "nothing else of the node; can be repeated",
+    )
+
+
+def _define_account_limit(parser: CommandParser) -> None:
+    parser.describe(
+        logged(limit_account),
+        "The new limit replaces the old one, also in browsers that are signed in. It refers to the workstations' keys, "
+        "so repeat this command after you have set up a workstation anew.",
+        examples=["lucid-node web account limit rita --recorder ann", "lucid-node web account limit rita --all"],
+    )
+    parser.add_argument("name", metavar="NAME", help="the account name, as `web account list` shows it")
+    choice = parser.add_mutually_exclusive_group(required=True)
+    _add_recorder(choice)
+    choice.add_argument("--all", action="store_true", help="remove the limit")
 
 
 def _define_account_remove(parser: CommandParser) -> None:
@@ -222,6 +292,7 @@ def _define_token_add(parser: CommandParser) -> None:
         required=True,
         help="a permission to give the token; can be repeated",
     )
+    _add_recorder(parser)
 
 
 def _define_token_revoke(parser: CommandParser) -> None:

@@ -5,11 +5,11 @@ from typing import Final
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, SessionId
-from node.sessions.calls import SessionAnnotations
+from node.sessions.calls import SessionAnnotations, SessionLocation
 from node.sessions.index.entry_view import STAMP, VIEW, is_fresh, newest_first
 from node.sessions.records import RowSource, has_recording
 from node.store import Delete, Key, Put
-from node.store.index_entry import Bookmark, IndexEntry, ReleasedHold, Remark, key_id
+from node.store.index_entry import Bookmark, IndexEntry, ReleasedHold, Remark, Whereabouts, key_id
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 LABEL: Final = b"lucid/index-view/v1"
@@ -107,10 +107,15 @@ def entry_json(entry: IndexEntry, get: Callable[[str, Key], bytes | None]) -> Se
         "legal_hold": entry.legal_hold,
         "hold_state": entry.hold_state(has_recording=has_recording(get, entry.session)),
         "deleted": entry.deletion is not None,
-        "stored_on": None
-        if where is None
-        else {"node": where.node.hex(), "name": where.name, "length_ms": where.length_ms},
+        "stored_on": None if where is None else _location(where),
     }
+
+
+def _location(where: Whereabouts) -> SessionLocation:
+    location = SessionLocation(node=where.node.hex(), name=where.name, length_ms=where.length_ms)
+    if where.recorder:
+        location["recorder"], location["recorder_name"] = where.recorder.hex(), where.recorder_name
+    return location
 
 
 def _bookmark(value: Value) -> Bookmark:

@@ -24,6 +24,8 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
     ErrorId.ACCOUNT_REQUIRED: ("", _("This needs an account with an authenticator app. Create one under Settings.")),
     ErrorId.RATE_LIMITED: ("", _("Too many attempts. Try again in {seconds} seconds.")),
     ErrorId.SCOPE_MISSING: ("", _("Your account is not allowed to do this. Ask an operator.")),
+    ErrorId.WORKSTATIONS_LIMITED: ("", _("Your account can open only the recordings of its workstations.")),
+    ErrorId.SELECTION_EXPIRED: ("", _("This selection has expired. Go back to the library, and select again.")),
     ErrorId.FORM_OUTDATED: ("", _("This form is out of date, so nothing was changed. Reload the page and try again.")),
     ErrorId.SIGN_IN_LINK_EXPIRED: (
         "",

@@ -4,7 +4,7 @@ import codecs
 import csv
 import io
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import Annotated, Final
 
 from fastapi import APIRouter, Query, Request
@@ -29,6 +29,7 @@ from node.web.rendering import download_headers, localizer_of, page
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.session_pages.sessions import selection
 from node.web.streaming import StreamedBody
+from node.web.workstation_limit import APPLIES_LIMIT, visible_sessions
 
 PAGE: Final = 50
 FILTERS: Final = ("search", "session", "outcome", "from", "to")
@@ -47,22 +48,24 @@ def _filters(request: Request) -> dict[str, str]:
     return {name: request.query_params.get(name, "").strip() for name in FILTERS}
 
 
-def _query(asked: Mapping[str, str]) -> LogQuery:
-    """Return the query of the filter form. Raises UsageError."""
+def _query(home: Home, request: Request) -> LogQuery:
+    """Return the query of the filter form. Blocks; raises UsageError."""
+    asked, visible = _filters(request), visible_sessions(home, request.state.visitor)
     dates = selection(asked["from"], asked["to"], "", (), held=False)
-    return LogQuery(asked["search"], asked["session"], asked["outcome"], dates.begin, dates.end)
+    return LogQuery(asked["search"], asked["session"], asked["outcome"], dates.begin, dates.end, visible)
 
 
-@router.get("", dependencies=[NOT_LOGGED])
+@router.get("", dependencies=[APPLIES_LIMIT, NOT_LOGGED])
 async def show_log(
     request: Request, ask: DaemonClientDep, before: Annotated[int | None, Query(ge=1)] = None, verify: bool = False
 ) -> Response:
     """List the entries that match the filter form. With `verify`, also check the whole log."""
     asked = _filters(request)
     refused = None
+    verify = verify and not request.state.visitor.is_limited  # the verdict is about all entries
 
     def read(home: Home) -> dict[str, object]:
-        matches = search_log(home.admin_log, _query(asked), PAGE, before)
+        matches = search_log(home.admin_log, _query(home, request), PAGE, before)
         return {"lines": [*log_lines(request, matches["entries"])], "next": matches["next"]}
 
     try:
@@ -74,10 +77,10 @@ async def show_log(
     return page(request, "log.html", values, refused=refused, asked=asked, is_first=before is None, verdict=verdict)
 
 
-@router.get("/export.csv", dependencies=[logs("download log")])
+@router.get("/export.csv", dependencies=[APPLIES_LIMIT, logs("download log")])
 async def download_table(request: Request, ask: DaemonClientDep) -> Response:
     """Download the entries that match the filter form, newest first, for a spreadsheet."""
-    blocks = _table(request, ask.home, _query(_filters(request)))
+    blocks = _table(request, ask.home, await ask.run_in_thread(_query, request))
     return StreamedBody(blocks, media_type="text/csv", headers=download_headers("lucid-log.csv"))
 
 

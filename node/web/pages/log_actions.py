@@ -93,6 +93,7 @@ _SENTENCES: Final = {
     ),
     "backup restore": (_("{who} restored a backup"), _("restore a backup")),
     "add account, create account": (_("{who} created the account “{name}”"), _("create an account")),
+    "limit account": (_("{who} chose the workstations of the account “{name}”"), _("limit an account")),
     "remove account": (_("{who} removed the account “{name}”"), _("remove an account")),
     "change own passphrase": (_("{who} changed their passphrase"), _("change their passphrase")),
     "replace own authenticator": (_("{who} replaced their authenticator app"), _("replace their authenticator app")),

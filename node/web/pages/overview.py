@@ -36,9 +36,10 @@ from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.sharing.calls import DESKS
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages.charts import charts_of
-from node.web.rendering import localizer_of, page
+from node.web.rendering import localizer_of, page, see_other
 from node.web.request_log import NOT_LOGGED
 from node.web.session_pages.descriptions import titles_of
+from node.web.workstation_limit import APPLIES_LIMIT
 
 router: Final = APIRouter()
 NEWEST: Final = 4
@@ -103,9 +104,11 @@ def _diagnose(home: Home) -> Diagnosis:
     )
 
 
-@router.get("/", dependencies=[NOT_LOGGED])
+@router.get("/", dependencies=[APPLIES_LIMIT, NOT_LOGGED])
 async def show_overview(request: Request, ask: DaemonClientDep) -> Response:
     """Show the home page. Browsers send Cache-Control when the user reloads a page, which repeats all checks."""
+    if request.state.visitor.is_limited:
+        return see_other("/sessions")
 
     def read(home: Home) -> dict[str, object]:
         is_reloaded = "cache-control" in request.headers

@@ -18,13 +18,16 @@ from node.web.pages.i18n import translatable
 from node.web.playback.routes import open_indexed
 from node.web.rendering import see_other
 from node.web.request_log import actor_of, add_log_details, logs
+from node.web.workstation_limit import SESSIONS_IN_PATH
 
 
 def _player_of(request: Request, _sent: Mapping[str, str]) -> str:
     return f"/play/{quote(request.path_params['session'], safe='')}"
 
 
-router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), forms_on(_player_of)])
+router: Final = APIRouter(
+    prefix="/play", dependencies=[SESSIONS_IN_PATH, needs(Scope.OPERATE), needs(Scope.WATCH), forms_on(_player_of)]
+)
 _POSITION: Final = re.compile(r"(?:(?:(\d{1,5}):)?(\d{1,5}):)?(\d{1,8}(?:\.\d{1,3})?)", re.ASCII)
 
 

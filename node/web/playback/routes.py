@@ -22,10 +22,11 @@ from node.web.playback.trail import Topic, TrailFilter
 from node.web.rendering import localizer_of, page
 from node.web.request_log import logs, viewed_session
 from node.web.streaming import StreamedBody
+from node.web.workstation_limit import SESSIONS_IN_PATH
 from pipeline.proofs.extent import joined_gaps, waited_ms
 from pipeline.video.playback import SeekableMovie
 
-router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
+router: Final = APIRouter(prefix="/play", dependencies=[SESSIONS_IN_PATH, needs(Scope.WATCH)])
 PART_BYTES_MAX: Final = 1 << 20
 """The maximum size of a range response, so that little is wasted when the browser seeks."""
 PIECE_BYTES: Final = 256 << 10

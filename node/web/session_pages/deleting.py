@@ -25,8 +25,10 @@ from node.web.pages.i18n import translatable
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.session_pages.chosen import Chosen, action_page
+from node.web.session_sets import sessions_in_address
+from node.web.workstation_limit import SESSIONS_IN_PATH
 
-router: Final = APIRouter(dependencies=[needs(Scope.OPERATE)])
+router: Final = APIRouter(dependencies=[SESSIONS_IN_PATH, needs(Scope.OPERATE)])
 
 
 @router.get("/sessions/{wanted}/delete", dependencies=[NOT_LOGGED])
@@ -55,11 +57,11 @@ async def show_deletion_plan(request: Request, ask: DaemonClientDep, chosen: Cho
 
 
 @router.post("/sessions/{wanted}/delete", dependencies=[logs("delete"), forms_on(action_page("delete"), 409)])
-async def delete_sessions(ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
+async def delete_sessions(request: Request, ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
     """Delete sessions, given by their full IDs: all of them, or none if one is on hold."""
     if not sent["confirmed"]:
         raise field_error("confirmed", translatable("Nothing was deleted. Tick this box to confirm."))
-    sessions = wanted.split(",")
+    sessions = [*sessions_in_address(request, wanted).names]
     await ask(DELETE_SESSIONS, DeleteSessionsArguments(sessions=sessions, reason=sent["reason"].strip()))
     return see_other(own_page(sent["back"], f"/sessions/{sessions[0]}"))
 

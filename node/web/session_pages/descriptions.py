@@ -166,9 +166,12 @@ def _from_records(records: SessionRecords) -> Description:
     )
 
 
-def titles_of(request: Request, labels: Mapping[str, str | None]) -> dict[str, SessionTitle]:
-    """Name sessions, which are given with their labels, for a request's reader. Blocks."""
-    may_watch = Scope.WATCH in request.state.visitor.scopes
+def titles_of(request: Request, labels: Mapping[str, str | None], *, is_brief: bool = False) -> dict[str, SessionTitle]:
+    """Name sessions, which are given with their labels, for a request's reader. Blocks.
+
+    With `is_brief`, nothing is decrypted for the titles.
+    """
+    may_watch = Scope.WATCH in request.state.visitor.scopes and not is_brief
     described: dict[str, Description] = request.app.state.descriptions.of([*labels], with_content=may_watch)
     localizer = localizer_of(request)
     own_names = PeerNames(request.app.state.ask.home.names)

@@ -34,6 +34,7 @@ from node.web.playback.routes import Filter, First, Second, player_values
 from node.web.rendering import page
 from node.web.request_log import add_log_details, logs, viewed_session
 from node.web.session_pages.descriptions import titles_of
+from node.web.workstation_limit import SESSIONS_IN_PATH
 from pipeline.proofs.deletion import deletion_to_json
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.link_guests import event_incidents, link_participants
@@ -41,8 +42,8 @@ from pipeline.proofs.manifest import Role
 from pipeline.proofs.policy import extract_policy, verify_policy
 
 CHUNKS_SHOWN: Final = 200
-router: Final = APIRouter()
-player_router: Final = APIRouter(dependencies=[needs(Scope.WATCH)])
+router: Final = APIRouter(dependencies=[SESSIONS_IN_PATH])
+player_router: Final = APIRouter(dependencies=[SESSIONS_IN_PATH, needs(Scope.WATCH)])
 
 
 def _watched_session(request: Request) -> str:

@@ -22,6 +22,7 @@ from node.web.accounts import Scope
 from node.web.auth import needs
 from node.web.playback.recordings import Recordings, session_secret
 from node.web.request_log import logs
+from node.web.workstation_limit import SESSIONS_IN_PATH
 from pipeline import durable
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 from pipeline.video.fmp4 import MalformedVideoError
@@ -98,7 +99,7 @@ class Thumbnails:
 
 @router.get(
     "/sessions/{shown}/thumbnail.jpg",
-    dependencies=[needs(Scope.WATCH), logs("view thumbnails", once_per=lambda _request: "all")],
+    dependencies=[SESSIONS_IN_PATH, needs(Scope.WATCH), logs("view thumbnails", once_per=lambda _request: "all")],
 )
 async def show_thumbnail(request: Request, shown: str) -> Response:
     """Serve a session's thumbnail, or an empty picture if it has none."""

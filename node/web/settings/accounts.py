@@ -10,8 +10,9 @@ from fastapi.responses import Response
 from node.exits import CheckFailedError
 from node.wallet.passphrases import validate_new_passphrase
 from node.wallet.sign_in_factors import new_totp_secret, otpauth
-from node.web.accounts import ROLES, Accounts
+from node.web.accounts import ROLES, Accounts, Recorders
 from node.web.auth import OPERATOR, Authenticated, Form, accounts, check_totp, cookie, own_page
+from node.web.daemon_client import DaemonClientDep
 from node.web.errors import forms_on
 from node.web.forms.refusals import field_error
 from node.web.forms.state import refused_form
@@ -20,6 +21,7 @@ from node.web.owner_check import check_launcher
 from node.web.pages.i18n import translatable
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
+from node.web.settings.workstations import chosen_limit, limit_choices
 
 router: Final = APIRouter(prefix="/settings/accounts", dependencies=[*OPERATOR, forms_on("/settings/accounts")])
 
@@ -31,32 +33,36 @@ def authenticator_values(request: Request, name: str) -> dict[str, str]:
     return {"secret": secret[:32], "otpauth": otpauth(name, secret[:32])}
 
 
-def _enrol(known: Accounts, sent: Mapping[str, str], passphrase: bytes, *, is_first: bool) -> list[str]:
+def _enrol(
+    known: Accounts, sent: Mapping[str, str], passphrase: bytes, recorders: Recorders, *, is_first: bool
+) -> list[str]:
     """Create the account and return its recovery codes. Only one call runs at a time."""
     if is_first and known.operators():
         raise CheckFailedError("another operator account was created meanwhile: sign in with it to add more")
-    known.enrol(sent["name"], "operator" if is_first else sent["role"], passphrase, sent["secret"], sent["new_code"])
+    role = "operator" if is_first else sent["role"]
+    known.enrol(sent["name"], role, passphrase, sent["secret"], sent["new_code"], recorders)
     if is_first:
         known.set_local_account(sent["name"])
     return known.new_recovery_codes(sent["name"])
 
 
 @router.get("", dependencies=[NOT_LOGGED])
-async def show_accounts(request: Request) -> Response:
+async def show_accounts(request: Request, ask: DaemonClientDep) -> Response:
     """List the accounts."""
     known = accounts(request)
     values: dict[str, object] = {
-        "accounts": [account | {"codes": known.recovery_codes_left(account["name"])} for account in known.all()],
+        "accounts": [{**account, "codes": known.recovery_codes_left(account["name"])} for account in known.all()],
         "damage": known.damage("accounts"),
         "is_first": not known.operators(),
         "roles": list(ROLES),
+        "workstations": await ask.run_in_thread(limit_choices),
         "next": request.query_params.get("next", ""),
     }
     return page(request, "settings_accounts.html", values | authenticator_values(request, ""))
 
 
 @router.post("", dependencies=[logs("add account")])
-async def add_account(request: Request, who: Authenticated, sent: Form) -> Response:
+async def add_account(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
     """Add an account. The first operator account needs no other account's code, and replaces the link's login."""
     known = accounts(request)
     is_first = not known.operators()
@@ -65,12 +71,13 @@ async def add_account(request: Request, who: Authenticated, sent: Form) -> Respo
     name = known.check_unused(sent["name"])
     passphrase = validate_new_passphrase(sent["passphrase"], sent["again"])
     known.check_authenticator(sent["secret"], sent["new_code"])
+    recorders = None if is_first else await ask.run_in_thread(chosen_limit, request, sent)
     if is_first:
         await check_launcher(request, who, sent)
     else:
         await check_totp(request, who, sent)
     codes = await trio.to_thread.run_sync(
-        lambda: _enrol(known, sent, passphrase, is_first=is_first), limiter=PASSPHRASE_CHECKS
+        lambda: _enrol(known, sent, passphrase, recorders, is_first=is_first), limiter=PASSPHRASE_CHECKS
     )
     login = known.login_for(name) if is_first else None
     if login is not None:
@@ -79,6 +86,18 @@ async def add_account(request: Request, who: Authenticated, sent: Form) -> Respo
     following = own_page(sent["next"], "/settings/accounts")
     answer = page(request, "settings_codes.html", name=name, codes=codes, next=following)
     return answer if login is None else set_login(request, answer, login)
+
+
+@router.post("/limit", dependencies=[logs("limit account")])
+async def limit_account(request: Request, ask: DaemonClientDep, who: Authenticated, sent: Form) -> Response:
+    """Choose the workstations whose sessions an account may see."""
+    known = accounts(request)
+    recorders = await ask.run_in_thread(chosen_limit, request, sent)
+    if recorders is not None and known.operators() == [sent["name"].strip().lower()]:
+        raise field_error("name", translatable("This is the last operator who can manage accounts. Add another first."))
+    await check_totp(request, who, sent)
+    known.limit(sent["name"], recorders)
+    return see_other("/settings/accounts")
 
 
 @router.post("/remove", dependencies=[logs("remove account")])

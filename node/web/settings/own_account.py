@@ -15,8 +15,11 @@ from node.web.login import PASSPHRASE_CHECKS, set_login
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, logs
 from node.web.settings.accounts import authenticator_values
+from node.web.workstation_limit import OWN_LOGIN
 
-router: Final = APIRouter(prefix="/settings/account", dependencies=[requires_login, forms_on("/settings/account")])
+router: Final = APIRouter(
+    prefix="/settings/account", dependencies=[OWN_LOGIN, requires_login, forms_on("/settings/account")]
+)
 
 
 async def _require_account(who: Authenticated) -> None:

@@ -24,7 +24,7 @@ RELOAD_S: Final = 20
 
 async def find_pending_settings(request: Request, ask: DaemonClientDep, who: Authenticated) -> None:
     """Give the page the settings that wait for a restart. If none do, that holds until the file changes."""
-    if request.method != "GET" or not who.csrf or Scope.OPERATE not in who.scopes:
+    if request.method != "GET" or not who.csrf or Scope.OPERATE not in who.scopes or who.is_limited:
         return
     stamp = settings_stamp(ask.home)
     known, state = getattr(request.app.state, "applied_settings", (None, None))
