@@ -14,7 +14,6 @@ from PIL import Image, ImageColor
 
 from node.home.data_directory import Home
 from node.wallet.passphrases import unlock
-from node.web.session_pages.chosen import CHOSEN_MAX
 from pipeline.proofs.fingerprint import fingerprint
 from tests.node.web.feeds import logged
 from tests.showcase import VISITS, guest_keys, label_visits, recent_starts, store_visits
@@ -61,11 +60,12 @@ async def check_exports(home: Home, owner: httpx.AsyncClient, both: str, folder:
     assert fingerprint(unlock(home, str(folder / "phrase")).identity.public) in (await owner.get(f"{both}/export")).text
     form = {"passphrase": EXPORT_PHRASE, "again": EXPORT_PHRASE, "remarks": "1"}
     files = zipfile.ZipFile(BytesIO((await owner.post(f"{both}/export", data=form)).content))
-    for name in files.namelist():
+    assert files.namelist()[2:] == ["SHA256SUMS", "index.csv"]
+    for name in files.namelist()[:2]:
         assert re.fullmatch(r"Lucid [\d-]{10} \d\d\.\d\d .*12\.html", name)
         assert (await typed(folder / "nobody", "verify", files.extract(name, folder)))["valid"]
     videos = zipfile.ZipFile(BytesIO((await owner.get(f"{both}/video.mp4")).content))
-    assert (len(files.namelist()), [videos.read(name)[4:8] for name in videos.namelist()]) == (2, [b"ftyp"] * 2)
+    assert [videos.read(name)[4:8] for name in videos.namelist()[:-2]] == [b"ftyp"] * 2
     one = both.partition(",")[0]
     for remarks, ending in (({}, r'\d\d\.\d\d\.html"'), ({"remarks": "1"}, r"خواهم 12\.html")):
         answer = await owner.get(f"{one}/export/proof", params=remarks)
@@ -81,8 +81,6 @@ async def test_sessions_are_recognised_and_handled_together(node_folder: Path) -
         selection = {"session": sessions[2:4], "do": "label", "back": "/sessions?held="}
         both = (await owner.get("/selection", params=selection)).headers["location"].partition("/label")[0]
         assert (await owner.get("/selection?do=delete")).status_code == 400
-        too_many = ",".join([sessions[0]] * (CHOSEN_MAX + 1))
-        assert (await owner.get(f"/sessions/{too_many}/delete")).status_code == 400
 
         form = {"do": "label", "text": "x" * 2001, "back": "/sessions?held="}
         refused = await owner.post(both, data=form)

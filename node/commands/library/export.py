@@ -3,11 +3,13 @@
 import argparse
 import re
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from node.commands.library.bundle_files import progress_lines, warn_if_misnamed
 from node.commands.library.excerpt_text import print_plan
-from node.commands.options import SESSION_HELP, CommandParser, logged
+from node.commands.library.export_batch import add_sessions, is_batch, run_batch_export
+from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.proofs.excerpt_selection import ChosenSpan, ExcerptSelection, parse_span, split_spans
@@ -31,6 +33,8 @@ from pipeline.stream import Stream
 
 def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
+    if is_batch(args):
+        return run_batch_export(args, home, console, partial(_request, args, console))
     request = with_possible_selection(home, _request(args, console))
     secrets = None
     if request.selection is not None:
@@ -274,8 +278,9 @@ def define_export(parser: CommandParser) -> None:
             "lucid-node export last --exhibit --from-admission --out visit.zip",
         ],
     )
-    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
-    parser.add_argument("--out", metavar="FILE", help="the file to write; required except with --dry-run")
+    parser.add_argument(
+        "--out", metavar="FILE", help="the file to write, or a directory for several; required except with --dry-run"
+    )
     parser.finish_arguments = _require_out
     parser.add_argument("--with-chunks", action="store_true", help="include the sealed chunks")
     parser.add_argument(
@@ -341,3 +346,4 @@ def define_export(parser: CommandParser) -> None:
     )
     parser.keep_abbreviations("--exclude", "--from-genesis", "--in-page", "--with-chunks")
     parser.keep_abbreviations("--exhibit")
+    add_sessions(parser)

@@ -38,10 +38,11 @@ from node.web.rendering import localizer_of, page
 from node.web.request_log import add_log_details, logs
 from node.web.session_pages.descriptions import titles_if_readable
 from node.web.session_pages.exporting import auditor_file, auditor_passphrase, download, exhibit_file
+from node.web.workstation_limit import SESSIONS_IN_PATH
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.stream import Stream
 
-router: Final = APIRouter(dependencies=[*OPERATOR, needs(Scope.WATCH), needs(Scope.READ_PROOFS)])
+router: Final = APIRouter(dependencies=[SESSIONS_IN_PATH, *OPERATOR, needs(Scope.WATCH), needs(Scope.READ_PROOFS)])
 _ADMISSION: Final = "admission"
 """Stands among the spans to include for everything from the first guest's admission on."""
 _HINTS: Final = {
@@ -175,13 +176,13 @@ async def export_excerpt(request: Request, ask: DaemonClientDep, session: str, s
     parts = in_pieces(excerpt)
     stem = export_name(preview.recording.opening.started, localizer_of(request).gettext("Excerpt"))
     if not sent["exhibit"]:
-        return download(request, [auditor_file(stem, parts, len(excerpt))], Scope.WATCH)
+        return download(request, auditor_file(stem, parts, len(excerpt)), Scope.WATCH)
     add_log_details(request, what="exhibit")
     session = preview.recording.opening.session.hex()
     file = await ask.run_in_thread(
         lambda home: exhibit_file(request, stem, prepare_bundle(home, session), preview.plan.content, parts)
     )
-    return download(request, [file], Scope.WATCH)
+    return download(request, file, Scope.WATCH)
 
 
 def _build(home: Home, preview: ExcerptPreview, phrase: bytes) -> memoryview:

@@ -1,6 +1,6 @@
 """The page that offers sessions for an auditor or as videos. Several sessions come in one ZIP file."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
@@ -22,7 +22,7 @@ from node.proofs.free_text import free_text_in
 from node.sessions.calls import BOOKMARKS, SessionArguments
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.export.file_names import export_name
-from node.sessions.export.proof_page import fits_in_page, stream_page_with, stream_zip, zip_with_page
+from node.sessions.export.proof_page import fits_in_page, stream_page_with, zip_with_page
 from node.sessions.keys.key_calls import HAND_OVER, HandOverArguments
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading, records_of
@@ -45,16 +45,19 @@ from node.web.playback.routes import stream_while_allowed, video
 from node.web.proofs import bundle_warnings
 from node.web.rendering import download_headers, localizer_of, page
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
+from node.web.session_pages.batch_download import download_batch
 from node.web.session_pages.chosen import Chosen, ChosenSessions, action_page
 from node.web.session_pages.descriptions import SessionTitle
 from node.web.streaming import StreamedBody
-from pipeline.clock import wall_ms
+from node.web.workstation_limit import SESSIONS_IN_PATH
 from pipeline.excerpts.content import Excerpt
 from pipeline.exhibits.names import LATEST_VERSION
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.remarks import Remarks
 
-router: Final = APIRouter(dependencies=[needs(Scope.READ_PROOFS), forms_on(action_page("export"), 409)])
+router: Final = APIRouter(
+    dependencies=[SESSIONS_IN_PATH, needs(Scope.READ_PROOFS), forms_on(action_page("export"), 409)]
+)
 _MEDIA_TYPES: Final = {".html": "text/html", ".zip": "application/zip", ".mp4": "video/mp4"}
 
 
@@ -72,15 +75,16 @@ async def show_exports(request: Request, ask: DaemonClientDep, chosen: Chosen) -
 
 
 def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
+    here = [title for title in chosen.titles if title.description.started is not None or not chosen.is_batch]
     with open_for_reading(home.records) as reader:
-        records = [records_of(reader, SessionId(bytes.fromhex(session))) for session in chosen.ids]
+        records = [records_of(reader, SessionId(bytes.fromhex(title.session))) for title in here]
         free_text = [
             item.text
             for each in records
             if each.manifest is not None
             for item in free_text_in(each.opening, each.manifest, reader.get(DELETIONS, (each.opening.session,)))
         ]
-    warned = [(title, bundle_warnings(home, title.session)) for title in chosen.titles]
+    warned = [(title, bundle_warnings(home, title.session)) for title in here]
     tokens = LocalSessions.of(home).timestamps
     return {
         "chosen": chosen,
@@ -90,7 +94,7 @@ def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
         ),
         "requests_timestamps": HomeWithDefaults(home.path).config().timestamps == "on",
         "size": sum(chunk.size for each in records for chunk in each.chunks),
-        "fingerprints": [*dict.fromkeys(fingerprint(each.opening.identity) for each in records)],
+        "fingerprints": {fingerprint(each.opening.identity): each.opening.identity.hex() for each in records},
         "free_text": [*dict.fromkeys(free_text)],
         "warned": warned,
     }
@@ -106,14 +110,18 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, chosen: C
     if sent["exhibit"]:
         add_log_details(request, what="exhibit")
     build = partial(_exhibit_file, request) if sent["exhibit"] else _playable_file
-    files = list[_File]()
-    for title in chosen.titles:
-        if (selection := await ask.run_in_thread(required_selection, title.session)) is not None:
-            async with request.app.state.exporting:
-                files.append(await ask.run_in_thread(_excerpt_file, request, title, phrase, selection))
-        else:
-            files.append(await ask.run_in_thread(build, title, phrase, bool(sent["remarks"])))
-    return download(request, files, Scope.WATCH)
+
+    def playable(home: Home, title: SessionTitle) -> _File:
+        if (selection := required_selection(home, title.session)) is not None:
+            return _excerpt_file(home, request, title, phrase, selection)
+        return build(home, title, phrase, bool(sent["remarks"]))
+
+    if chosen.is_batch:
+        await ask.run_in_thread(refuse_vault_passphrase, phrase.encode())
+        return await download_batch(request, chosen, playable, Scope.WATCH, with_titles=bool(sent["remarks"]))
+    async with request.app.state.exporting:
+        file = await ask.run_in_thread(playable, chosen.titles[0])
+    return download(request, file, Scope.WATCH)
 
 
 async def auditor_passphrase(request: Request, sent: Mapping[str, str]) -> bytes:
@@ -193,28 +201,26 @@ async def export_proof_page(request: Request, ask: DaemonClientDep, chosen: Chos
         included = _remarks(home, title, None, with_bookmarks=may_watch) if with_remarks else None
         return _File(f"{_stem(title, with_title=with_remarks)}.html", stream_page_with(parts, included))
 
-    files = [await ask.run_in_thread(proof_page, title) for title in chosen.titles]
-    return download(request, files, Scope.READ_PROOFS)
+    if chosen.is_batch:
+        return await download_batch(request, chosen, proof_page, Scope.READ_PROOFS, with_titles=with_remarks)
+    return download(request, await ask.run_in_thread(proof_page, chosen.titles[0]), Scope.READ_PROOFS)
 
 
 @router.get("/sessions/{wanted}/video.mp4", dependencies=[needs(Scope.WATCH), logs("export")])
-async def export_video(request: Request, ask: DaemonClientDep, chosen: Chosen) -> Response:
+async def export_video(request: Request, chosen: Chosen) -> Response:
     """Stream the player's video as a download."""
     add_log_details(request, what="video")
-    if len(chosen.titles) == 1:
+    if not chosen.is_batch:
         answer = await video(request, chosen.ids[0])
         answer.headers.update(download_headers(f"{_stem(chosen.titles[0], with_title=True)}.mp4"))
         return answer
     recordings: Recordings = request.app.state.recordings
 
-    def parts(session: str) -> Iterator[bytes]:
-        movie = recordings.open(session).movie()
-        yield from movie.read(0, movie.size)
+    def video_file(_home: Home, title: SessionTitle) -> _File:
+        movie = recordings.open(title.session).movie()
+        return _File(f"{_stem(title, with_title=True)}.mp4", movie.read(0, movie.size))
 
-    for session in chosen.ids:  # a response that has started cannot report an error
-        await ask.run_in_thread(lambda _home, name: recordings.open(name), session)
-    files = [_File(f"{_stem(title, with_title=True)}.mp4", parts(title.session)) for title in chosen.titles]
-    return download(request, files, Scope.WATCH)
+    return await download_batch(request, chosen, video_file, Scope.WATCH, with_titles=True)
 
 
 def _remarks(home: Home, title: SessionTitle, secret: bytes | None, *, with_bookmarks: bool = True) -> Remarks:
@@ -227,17 +233,8 @@ def _stem(title: SessionTitle, *, with_title: bool) -> str:
     return export_name(title.description.started or 0, title.title if with_title else "")
 
 
-def download(request: Request, files: list[_File], scope: Scope) -> Response:
-    """Stream one file, or several in a ZIP file, for as long as the client has a scope."""
-    name, parts = files[0]
-    if len(files) > 1:
-        name, parts = export_name(wall_ms(), extension=".zip"), stream_zip(_with_distinct_names(files))
+def download(request: Request, file: _File, scope: Scope) -> Response:
+    """Stream a file for as long as the client has a scope."""
+    name, parts = file
     body = stream_while_allowed(iter(parts), lambda: still_has_scope(request, scope))
     return StreamedBody(body, media_type=_MEDIA_TYPES[PurePosixPath(name).suffix], headers=download_headers(name))
-
-
-def _with_distinct_names(files: list[_File]) -> Iterator[_File]:
-    """Number the files, because sessions that start in the same minute may have the same name."""
-    is_distinct = len({file.name.casefold() for file in files}) == len(files)
-    for number, file in enumerate(files, 1):
-        yield file if is_distinct else _File(f"{number:02} {file.name}", file.parts)
