@@ -2,20 +2,22 @@
 
 A member's checksum follows its data, so a reader without the directory must find the end of the data by itself. That
 is possible only for deflated members. Their blocks are not compressed (RFC 1951, 3.2.4), which makes the size
-predictable. `zipfile` needs to be told in advance which members exceed 4 GiB, and Java cannot read one that was
-announced as such and is smaller.
+predictable. libarchive reads a member above 4 GiB from a pipe only if its header announces that, and Java cannot read
+one that was announced as such and is smaller. So a header announces it only if the parts are known to be that large.
 """
 
 import stat
 import struct
 import time
 import zlib
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 _BLOCK: Final = struct.Struct("<?HH")
 _BLOCK_BYTES: Final = 0xFFFF
 _LOCAL: Final = struct.Struct("<4s10s3I2H")
+_LOCAL_ZIP64: Final = struct.pack("<2H2Q", 1, 16, 0, 0)
 _DESCRIPTOR: Final = struct.Struct("<4s3I")
 _WIDE_DESCRIPTOR: Final = struct.Struct("<4sI2Q")
 _CENTRAL: Final = struct.Struct("<4sH10s3I5H2I")
@@ -29,6 +31,22 @@ _FLAGS: Final = 0x808  # the sizes follow the data, and the name is UTF-8
 _ATTRIBUTES: Final = (stat.S_IFREG | 0o644) << 16
 
 
+@dataclass(frozen=True, slots=True)
+class SizedParts:
+    """The parts of a file that may exceed 4 GiB, and a size that they are known to reach."""
+
+    parts: Iterable[bytes]
+    least_bytes: int
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.parts)
+
+
+def least_bytes_of(parts: Iterable[bytes]) -> int:
+    """Return the size that a file's parts are known to reach."""
+    return parts.least_bytes if isinstance(parts, SizedParts) else 0
+
+
 class ZipEntry(NamedTuple):
     """A file to write. Its time must be in the years 1980 to 2107."""
 
@@ -40,9 +58,11 @@ class ZipEntry(NamedTuple):
 def zip_size(files: Iterable[tuple[str, int]]) -> int:
     """Return the size of a ZIP file with these names and sizes, if it is below 4 GiB and 65,535 files."""
     headers = _LOCAL.size + _DESCRIPTOR.size + _CENTRAL.size
-    return _END.size + sum(
-        headers + 2 * len(name.encode()) + size + _BLOCK.size * (size // _BLOCK_BYTES + 1) for name, size in files
-    )
+    return _END.size + sum(headers + 2 * len(name.encode()) + _packed_size(size) for name, size in files)
+
+
+def _packed_size(size: int) -> int:
+    return size + _BLOCK.size * (size // _BLOCK_BYTES + 1)
 
 
 def zip_parts(entries: Iterable[ZipEntry]) -> Generator[bytes, None, None]:
@@ -50,15 +70,25 @@ def zip_parts(entries: Iterable[ZipEntry]) -> Generator[bytes, None, None]:
     directory = list[bytes]()
     offset = 0
     for entry in entries:
-        name = entry.name.encode()
-        header = _LOCAL.pack(b"PK\3\4", _shared_fields(_VERSION, entry), 0, 0, 0, len(name), 0) + name
+        is_announced = _packed_size(least_bytes_of(entry.parts)) > _IN_ZIP64
+        header = _local_header(entry, is_announced=is_announced)
         yield header
         crc, packed, size = yield from _deflate(entry.parts)
-        descriptor = (_WIDE_DESCRIPTOR if packed > _IN_ZIP64 else _DESCRIPTOR).pack(b"PK\7\10", crc, packed, size)
+        form = _WIDE_DESCRIPTOR if is_announced or packed > _IN_ZIP64 else _DESCRIPTOR
+        descriptor = form.pack(b"PK\7\10", crc, packed, size)
         yield descriptor
         directory.append(_central_header(entry, crc, (size, packed, offset)))
         offset += len(header) + packed + len(descriptor)
     yield b"".join(directory) + _end(len(directory), sum(map(len, directory)), offset)
+
+
+def _local_header(entry: ZipEntry, *, is_announced: bool) -> bytes:
+    name = entry.name.encode()
+    if is_announced:
+        version, sizes, extra = _ZIP64_VERSION, _IN_ZIP64, _LOCAL_ZIP64
+    else:
+        version, sizes, extra = _VERSION, 0, b""
+    return _LOCAL.pack(b"PK\3\4", _shared_fields(version, entry), 0, sizes, sizes, len(name), len(extra)) + name + extra
 
 
 def _deflate(parts: Iterable[bytes]) -> Generator[bytes, None, tuple[int, int, int]]:
@@ -73,7 +103,7 @@ def _deflate(parts: Iterable[bytes]) -> Generator[bytes, None, tuple[int, int, i
             yield b"".join(_block(pending[at : at + _BLOCK_BYTES]) for at in range(0, whole, _BLOCK_BYTES))
             del pending[:whole]
     yield _block(pending)
-    return crc, size + _BLOCK.size * (size // _BLOCK_BYTES + 1), size
+    return crc, _packed_size(size), size
 
 
 def _block(data: bytearray) -> bytes:

@@ -605,6 +605,11 @@ def may_notify_desktop() -> bool:
     return any(map(os.environ.get, ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR", "INVOCATION_ID")))
 
 
+def exhibit_version_variable() -> str:
+    """Return the exhibit format that the environment chooses for a script that names none (LUCID_EXHIBIT_VERSION)."""
+    return os.environ.get("LUCID_EXHIBIT_VERSION", "")
+
+
 def is_supervised() -> bool:
     """Return whether a container or the owner's own unit says that it starts the node at boot (LUCID_SUPERVISED)."""
     return os.environ.get("LUCID_SUPERVISED") == "1"

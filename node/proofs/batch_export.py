@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId, SessionId
 from node.exits import CommandError, reason
-from node.files.zip_stream import ZipEntry, zip_parts
+from node.files.zip_stream import SizedParts, ZipEntry, least_bytes_of, zip_parts
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.sessions.device_notes import device_in
@@ -141,7 +141,8 @@ class BatchExport:
             digests, problems = list[FileDigest](), list[str]()
             try:
                 for file in self._export_one(entry, stem):
-                    yield ExportedFile(file.name, _hashed(file, digests, problems))
+                    parts = SizedParts(_hashed(file, digests, problems), least_bytes_of(file.parts))
+                    yield ExportedFile(file.name, parts)
             except _FAULTS as error:
                 problems.append(_describe(error))
             self.outcomes.append(BatchOutcome(entry, digests, "; ".join(problems)))

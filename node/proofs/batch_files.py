@@ -12,6 +12,7 @@ from typing import Final
 from node.control.client import memory_file
 from node.exits import UsageError, explain_os_errors
 from node.files.output_files import output
+from node.files.zip_stream import SizedParts
 from node.home.data_directory import Home
 from node.proofs.batch_export import BatchEntry, BatchExport, BatchOutcome, ExportedFile
 from node.proofs.export import ExportRequest, ExportResult, export
@@ -47,7 +48,7 @@ def write_batch(
         result = export(caller.home, one, secrets=secrets, progress=progress)
         on_export(result)
         for name in dict.fromkeys(filter(None, (result.bundle, result.page))):
-            yield ExportedFile(Path(name).name, _read(Path(name)))
+            yield ExportedFile(Path(name).name, SizedParts(_read(Path(name)), os.path.getsize(name)))
             if is_zip:
                 os.unlink(name)
 

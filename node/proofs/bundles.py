@@ -12,14 +12,18 @@ from node.health.finality_advice import finality_obstacle
 from node.home.data_directory import Home
 from node.network_spec.membership import former_network_file, network_of
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.export.proof_bundle import bundle, bundle_size, check_records, intact_chunk
+from node.sessions.export.proof_bundle import bundle, bundle_size, check_records, deletion_in_proof, intact_chunk
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import NEVER_CLOSED, anchoring_network, anchors_of
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.records import SessionRecords
 from node.sessions.replicas.repair_client import repair_session
-from pipeline.proofs.archive import OPTIONAL_FILES
+from pipeline.proofs.archive import ANCHORS, DELETION, FORWARDED, HANDOVER, TIMESTAMPS
 
+UNSTATED_DELETION: Final = (
+    "this library has deleted the recording, but the proof does not state that, because only a session's recorder "
+    "can sign its deletion"
+)
 _WAIT_ADVICE: Final = "export it again in an epoch or two (an epoch is one hour on mainnet)"
 _ASK_RECORDER: Final = "export it again after its recorder has delivered or exported the final anchors"
 
@@ -38,6 +42,8 @@ class BundleWarnings:
     """A message for each damaged timestamp that was left out."""
     former_network: Path | None = None
     """The network file that the auditor needs, if the anchors are from a network that this node has left."""
+    unstated_deletion: bool = False
+    """Whether this library has deleted a received session, and the bundle has no deletion by its recorder."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +64,11 @@ class PreparedBundle:
         """The session's ID."""
         return self.records.opening.session
 
+    @property
+    def is_received(self) -> bool:
+        """Whether another node recorded the session, so that this one can only forward it."""
+        return self.records.received is not None
+
     def size(self, handover: bytes | None = None) -> int:
         """Return the number of bytes that `parts` yields."""
         return bundle_size(self.records, self._optional_files(handover), with_chunks=self.with_chunks)
@@ -77,8 +88,15 @@ class PreparedBundle:
         return repair_session(self.local, self.session)
 
     def _optional_files(self, handover: bytes | None) -> dict[str, bytes]:
-        contents = (self.anchors, self.deletion, handover, self.timestamps)
-        return {name: data for name, data in zip(OPTIONAL_FILES, contents, strict=True) if data is not None}
+        own, forwarded = (None, handover) if self.is_received else (handover, None)
+        files = {
+            ANCHORS: self.anchors,
+            DELETION: self.deletion,
+            HANDOVER: own,
+            TIMESTAMPS: self.timestamps,
+            FORWARDED: forwarded,
+        }
+        return {name: data for name, data in files.items() if data is not None}
 
 
 def prepare_bundle(
@@ -100,8 +118,7 @@ def prepare_bundle(
             "(omit --with-chunks, --playable and --to)"
         )
     level = check_records(local, records, anchors, deletion)
-    if records.received is not None and deletion is not None:  # a verifier accepts only the recorder's deletion
-        deletion = records.received.source_deletion or None
+    stated = deletion_in_proof(records, deletion)
     timestamps = local.timestamps.load(records)
     manifest = records.manifest
     assert manifest is not None
@@ -119,5 +136,6 @@ def prepare_bundle(
         former_network=former,
         damage=tuple(incident.what for incident in manifest.incidents if incident.damaging),
         timestamps=tuple(timestamps.warnings()),
+        unstated_deletion=deletion is not None and stated is None,
     )
-    return PreparedBundle(local, records, manifest.root, with_chunks, anchors, deletion, timestamps.encoded, warnings)
+    return PreparedBundle(local, records, manifest.root, with_chunks, anchors, stated, timestamps.encoded, warnings)

@@ -2,11 +2,12 @@
 
 import mmap
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from consensus.encoding import MalformedError
 from node.exits import CheckFailedError, UnavailableError, reason
+from node.files.zip_stream import SizedParts
 from node.proofs.bundles import PreparedBundle
 from node.proofs.excerpt_plan import ExcerptPlan
 from node.proofs.progress import StageProgress, no_progress
@@ -70,6 +71,7 @@ def _check(written: memoryview, secret: bytes, plan: ExcerptPlan) -> None:
         raise MalformedError("it differs from its preview")
 
 
-def in_pieces(excerpt: memoryview) -> Iterator[bytes]:
-    """Yield an excerpt in pieces that are small enough to copy."""
-    return (bytes(excerpt[start : start + _PIECE_BYTES]) for start in range(0, len(excerpt), _PIECE_BYTES))
+def in_pieces(excerpt: memoryview) -> SizedParts:
+    """Return an excerpt in pieces that are small enough to copy."""
+    pieces = (bytes(excerpt[start : start + _PIECE_BYTES]) for start in range(0, len(excerpt), _PIECE_BYTES))
+    return SizedParts(pieces, len(excerpt))

@@ -14,12 +14,13 @@ from node.proofs.exhibit_input import GivenExhibit, GivenFile, open_exhibit, rel
 from node.proofs.exhibits import excerpt_content, session_content
 from node.proofs.progress import StageProgress
 from node.proofs.recordings import bundle_secret
+from node.sessions.export.coverage import ExcerptCoverage
 from node.sessions.export.verification import VerificationResult
 from pipeline.excerpts.container import SealedExcerpt, is_excerpt, read_excerpt
 from pipeline.excerpts.content import open_excerpt
 from pipeline.exhibits.files import Exhibit, stamped_records, timestamp_files
 from pipeline.exhibits.names import (
-    LATEST_VERSION,
+    DEFAULT_VERSION,
     PARTS_MAX,
     PROOF,
     REQUIRED_FILES,
@@ -33,7 +34,7 @@ from pipeline.exhibits.texts import ExhibitContent
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Fault, Verdict, verify_bundle
 from pipeline.proofs.manifest import Chunk
-from pipeline.proofs.repacked import PackagingError
+from pipeline.proofs.repacked import PackagingCause, PackagingError
 from pipeline.proofs.unsealed_loss import describe_unsealed_loss
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
@@ -104,16 +105,18 @@ def _not_compared(reason: str) -> Fault:
     return Fault("exhibit", f"the video, the trail and the page of facts were NOT compared: {reason}")
 
 
-def _version_of(given: GivenExhibit) -> int:
-    """Return the version of the format. A missing or garbled file is reported by the comparison."""
+def version_of(given: GivenExhibit) -> int:
+    """Return the version of the format, or raise PackagingError. The comparison reports a missing or garbled file."""
     if VERSION_NAME not in given.files:
-        return LATEST_VERSION
+        return DEFAULT_VERSION
     with given.files[VERSION_NAME].open() as file:
         stated = file.read(16)
     if not re.fullmatch(rb"[1-9][0-9]*\n", stated):
-        return LATEST_VERSION
+        return DEFAULT_VERSION
     if int(stated) not in VERSIONS:
-        raise PackagingError(f"it is an exhibit of version {int(stated)}: use a newer version of Lucid")
+        raise PackagingError(
+            f"it is an exhibit of version {int(stated)}: use a newer version of Lucid", PackagingCause.NEWER
+        )
     return int(stated)
 
 
@@ -127,7 +130,7 @@ def _verify(
     def refused(*faults: Fault) -> VerificationResult:
         return replace(checks, verdict=replace(checks.verdict, faults=faults))
 
-    version = _version_of(given)
+    version = version_of(given)
     sealed = read_excerpt(given.proof) if request.accepts_excerpt and is_excerpt(given.proof) else None
     proof = sealed.records if sealed else _verify_proof(given)
     lost = describe_unsealed_loss(proof) if version > 1 and not sealed else None
@@ -139,21 +142,45 @@ def _verify(
         secret = bundle_secret(records, request.name, home, request.passphrase_file)
     except (UsageError, UnavailableError) as error:
         return refused(_not_compared(str(error))), ExhibitVerdict(not_compared=str(error))
-    try:
-        excerpt = open_excerpt(sealed, secret) if sealed else None
-        content = excerpt_content(excerpt) if excerpt else _bundle_content(given.proof, records, secret)
-        expected = _derive_digests(given, content, records, version, progress)
-    except (MalformedError, DamagedChunkError) as error:
-        return refused(Fault(PROOF, str(error))), ExhibitVerdict()
-    except MalformedVideoError as error:
-        return refused(Fault(VIDEO, f"it does not follow from the proof: {error}")), ExhibitVerdict()
-    if differing := _differences(given, expected):
-        return refused(*differing), ExhibitVerdict()
+    comparison = _compare(given, records, sealed, secret, progress)
+    if comparison.faults:
+        return refused(*comparison.faults), ExhibitVerdict()
     if added := _added_files(given, records):
         enclosed = (Fault(repr(name), _ENCLOSED) for name in added)
         return refused(*proof.faults, *enclosed), ExhibitVerdict(not_covered=(*added,), lost=lost)
-    checks = replace(checks, excerpt=coverage_of(excerpt) if excerpt else None)
-    return refused(*proof.faults), ExhibitVerdict(expected[VIDEO], lost=lost)
+    checks = replace(checks, excerpt=comparison.excerpt)
+    return refused(*proof.faults), ExhibitVerdict(comparison.video_sha256, lost=lost)
+
+
+def faults_beside_proof(
+    given: GivenExhibit, records: Verdict, secret: bytes, progress: StageProgress
+) -> tuple[Fault, ...]:
+    """Return how an exhibit's other files differ from its verified, whole proof. Added documents do not count.
+
+    Raises PackagingError.
+    """
+    return _faults_in_names(given, records) or _compare(given, records, None, secret, progress).faults
+
+
+class _Comparison(NamedTuple):
+    faults: tuple[Fault, ...]
+    video_sha256: str | None = None
+    excerpt: ExcerptCoverage | None = None
+
+
+def _compare(
+    given: GivenExhibit, records: Verdict, sealed: SealedExcerpt | None, secret: bytes, progress: StageProgress
+) -> _Comparison:
+    """Derive every file from the proof, and compare it with the given one."""
+    try:
+        excerpt = open_excerpt(sealed, secret) if sealed else None
+        content = excerpt_content(excerpt) if excerpt else _bundle_content(given.proof, records, secret)
+        expected = _derive_digests(given, content, records, version_of(given), progress)
+    except (MalformedError, DamagedChunkError) as error:
+        return _Comparison((Fault(PROOF, str(error)),))
+    except MalformedVideoError as error:
+        return _Comparison((Fault(VIDEO, f"it does not follow from the proof: {error}"),))
+    return _Comparison((*_differences(given, expected),), expected[VIDEO], coverage_of(excerpt) if excerpt else None)
 
 
 def _faults_in_content(records: Verdict, excerpt: SealedExcerpt | None) -> tuple[Fault, ...]:

@@ -1,11 +1,12 @@
 """Assembly of the exhibit of a session or an excerpt, for a file or a download."""
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
 from node.exits import CheckFailedError, UnavailableError
+from node.files.zip_stream import SizedParts
 from node.proofs.bundles import PreparedBundle
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.export.playback import Recording, check_has_picture
@@ -13,7 +14,7 @@ from node.sessions.export.proof_page import stream_zip
 from node.sessions.replicas.repair_client import repair_session
 from pipeline.excerpts.content import Excerpt
 from pipeline.exhibits.files import Exhibit, stamped_records
-from pipeline.exhibits.names import LATEST_VERSION
+from pipeline.exhibits.names import DEFAULT_VERSION, FORWARDED_VERSION, PROOF, VIDEO
 from pipeline.exhibits.texts import ExhibitContent
 from pipeline.proofs.bundle import Verdict, verify
 from pipeline.proofs.extent import recorded_ms
@@ -50,12 +51,15 @@ def prepare_exhibit(
     prepared: PreparedBundle,
     source: bytes | Excerpt,
     progress: StageProgress = no_progress,
-    version: int = LATEST_VERSION,
+    version: int | None = None,
 ) -> Exhibit:
     """Read the content once, so that any error precedes the first byte. Blocks; raises CommandError.
 
-    `source` is the session's secret for a whole recording, or else the excerpt.
+    `source` is the session's secret for a whole recording, or else the excerpt. Without a `version`, the exhibit has
+    the default one, unless its proof needs a later one.
     """
+    is_forwarded = prepared.is_received and not isinstance(source, Excerpt)
+    version = version or (FORWARDED_VERSION if is_forwarded else DEFAULT_VERSION)
     records = replace(verify(prepared.records.evidence(None)), timestamps=prepared.timestamps)
     is_loss = describe_unsealed_loss(records) is not None
     if is_loss and version == 1:
@@ -85,10 +89,17 @@ def prepare_exhibit(
         )
 
 
-def stream_exhibit(exhibit: Exhibit, proof: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the ZIP file. `proof` is the playable bundle or the excerpt. Raises CommandError."""
-    with _explained():
-        yield from stream_zip(exhibit.files(proof))
+def stream_exhibit(exhibit: Exhibit, proof: SizedParts) -> SizedParts:
+    """Return the ZIP file, whose parts raise CommandError. `proof` is the playable bundle or the excerpt."""
+    stretches = zip(exhibit.part_names, exhibit.video.stretches, strict=False)
+    sizes = {name: stretch.data_bytes for name, stretch in stretches}
+    sizes |= {VIDEO: exhibit.video.data_bytes, PROOF: proof.least_bytes}
+
+    def zipped() -> Iterator[bytes]:
+        with _explained():
+            yield from stream_zip((name, SizedParts(parts, sizes.get(name, 0))) for name, parts in exhibit.files(proof))
+
+    return SizedParts(zipped(), sum(sizes.values()))
 
 
 @contextlib.contextmanager

@@ -10,10 +10,12 @@ from typing import TYPE_CHECKING, Literal
 from consensus.ids import Digest, SessionId
 from node.exits import ErrorId, UsageError
 from node.files.output_files import has_content, output
-from node.home.data_directory import Home
+from node.files.zip_stream import SizedParts
+from node.home.data_directory import Home, exhibit_version_variable
 from node.proofs.bundles import BundleWarnings, PreparedBundle, prepare_bundle
 from node.proofs.excerpt_selection import ExcerptSelection
 from node.proofs.free_text import FreeText, free_text_in
+from node.proofs.oldest_verifier import oldest_verifier
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.calls import ANNOTATIONS, BOOKMARKS, AnnotationsArguments, SessionArguments
 from node.sessions.export.proof_page import fits_in_page, page_beside, page_with
@@ -21,11 +23,12 @@ from node.sessions.local_fallback import NodeCaller
 from node.sessions.onchain.verdict import first_voters
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.received.rows import RECEIVED
+from node.sessions.received.secret import exportable_secret, secret_of
+from node.sessions.records import SessionRecords
 from node.text.console import shell_word
 from node.text.request_fields import check_choices, check_type
-from pipeline.exhibits.names import LATEST_VERSION, VERSIONS, VIDEO
+from pipeline.exhibits.names import FORWARDED_VERSION, VERSIONS, VIDEO
 from pipeline.proofs.fingerprint import fingerprint
-from pipeline.proofs.manifest import Opening
 from pipeline.proofs.remarks import Remarks
 from pipeline.stream import Stream
 
@@ -69,8 +72,8 @@ class ExportRequest:
     """Export an excerpt even if its preview lists `limits`."""
     exhibit: bool = False
     """Write a ZIP file with the playable proof, a page of facts, and the video and the trail, both unencrypted."""
-    exhibit_version: int = LATEST_VERSION
-    """The format of an exhibit. Lucid 0.6.0 can check only version 1."""
+    exhibit_version: int | None = None
+    """The format of an exhibit (default: LUCID_EXHIBIT_VERSION, or else 2, and 3 for a whole received session)."""
     from_admission: bool = False
     """Export an excerpt from when the first guest joined, with the admission, the consent, the name and the rights."""
 
@@ -121,6 +124,8 @@ class ExportResult:
     """The text in the signed records that is not fixed wording. It can be read without a passphrase."""
     before_guest_ms: int = 0
     """The time from 0:00 to the first guest's admission, if the auditor can watch any of it."""
+    oldest_verifier: str = ""
+    """The oldest release of Lucid that can check the file. Its anchors may need a newer one."""
 
 
 def export(
@@ -138,7 +143,7 @@ def export(
     exhibit = None
     parts: Iterable[bytes]
     if request.selection is None:
-        handover = _handover(caller, request, opening) if request.is_playable else None
+        handover = _handover(caller, request, prepared.records) if request.is_playable else None
         parts, total = prepared.parts(handover), prepared.size(handover)
     else:
         from node.proofs.excerpt_export import in_pieces  # loads the key handling and the video code
@@ -146,9 +151,9 @@ def export(
         plan, file = _excerpt(caller, request, prepared, progress)
         parts, total = in_pieces(file), len(file)
     if request.exhibit:
-        exhibit, parts = _exhibit(caller, request, prepared, plan, parts, progress)
+        exhibit, parts = _exhibit(caller, request, prepared, plan, SizedParts(parts, total), progress)
         total += exhibit.video.data_bytes
-    remarks = _remarks(caller, opening, encrypted=request.is_playable) if request.remarks else None
+    remarks = _remarks(caller, prepared.records, encrypted=request.is_playable) if request.remarks else None
     before_guest_ms = _before_guest(caller, prepared, plan) if request.is_playable else 0
     bundle, page = _file_names(request, total)
     with contextlib.ExitStack() as stack:
@@ -182,6 +187,7 @@ def export(
         video_sha256=None if exhibit is None else exhibit.digests[VIDEO],
         free_text=free_text_in(opening, manifest, prepared.deletion),
         before_guest_ms=before_guest_ms,
+        oldest_verifier=oldest_verifier(prepared, exhibit, is_playable=request.is_playable, is_excerpt=bool(plan)),
     )
 
 
@@ -192,27 +198,37 @@ def preview_excerpt(home: Home, request: ExportRequest, *, secrets: "Secrets | N
     return _plan(caller, request, prepared)[1]
 
 
-def required_selection(home: Home, session_name: str) -> ExcerptSelection | None:
-    """Return the excerpt that replaces a playable bundle of a received session, or None for an own session.
+def required_selection(home: Home, session_name: str, exhibit_version: int | None) -> ExcerptSelection | None:
+    """Return the excerpt that replaces a whole session in an exhibit of this version, or None if it needs none.
 
-    Only the recorder can sign the key in a bundle, whereas anyone who can play a session can prove an excerpt.
+    In the earlier versions, only its recorder can export a session whole, whereas anyone can prove an excerpt.
     """
+    if exhibit_version is None or exhibit_version >= FORWARDED_VERSION:
+        return None
     with open_for_reading(home.records) as reader:
         return None if reader.get(RECEIVED, (resolve_session(reader, session_name),)) is None else ExcerptSelection()
 
 
 def with_possible_selection(home: Home, request: ExportRequest) -> ExportRequest:
-    """Turn the request for a playable bundle into one for the session's `required_selection`, if it has one."""
+    """Complete the request for an exhibit with the version in the environment, and with its `required_selection`."""
     check_type("home", home, Home)
     check_type("request", request, ExportRequest)
     check_request(request)
-    if request.selection is not None or not request.is_playable:
+    if not request.exhibit:
         return request
-    if (selection := required_selection(home, request.session_name)) is None:
+    request = replace(request, exhibit_version=request.exhibit_version or _version_in_environment())
+    if request.selection is not None:
         return request
-    if request.remarks:
-        raise UsageError("another node recorded this session, so it is exported as an excerpt: omit --remarks")
+    if (selection := required_selection(home, request.session_name, request.exhibit_version)) is None:
+        return request
     return replace(request, excerpt=selection, with_chunks=False)
+
+
+def _version_in_environment() -> int | None:
+    chosen = exhibit_version_variable()
+    if chosen and chosen not in map(str, VERSIONS):
+        raise UsageError(f"LUCID_EXHIBIT_VERSION must be 1, 2 or 3, but is {chosen!r}")
+    return int(chosen) if chosen else None
 
 
 def _prepare(home: Home, request: ExportRequest, secrets: "Secrets | None") -> tuple[PreparedBundle, NodeCaller]:
@@ -280,13 +296,12 @@ def _exhibit(
     request: ExportRequest,
     prepared: PreparedBundle,
     plan: "ExcerptPlan | None",
-    proof: Iterable[bytes],
+    proof: SizedParts,
     progress: StageProgress,
 ) -> "tuple[Exhibit, Iterable[bytes]]":
     from node.proofs.exhibits import prepare_exhibit, stream_exhibit  # loads the video code
-    from node.wallet.handover import own_session_secret
 
-    source = own_session_secret(caller.unlock(), prepared.records.opening) if plan is None else plan.content
+    source = exportable_secret(caller.unlock(), prepared.records) if plan is None else plan.content
     exhibit = prepare_exhibit(prepared, source, progress, version=request.exhibit_version)
     return exhibit, stream_exhibit(exhibit, proof)
 
@@ -306,8 +321,8 @@ def check_request(request: ExportRequest) -> None:
 
 def _check_page(request: ExportRequest) -> None:
     check_choices("page", [request.page], ("beside", "embedded"))
-    if request.exhibit_version not in VERSIONS:
-        raise UsageError("exhibit_version must be 1 or 2", ErrorId.INVALID_FIELD, field="exhibit_version")
+    if request.exhibit_version not in (None, *VERSIONS):
+        raise UsageError("exhibit_version must be 1, 2 or 3", ErrorId.INVALID_FIELD, field="exhibit_version")
     if request.exhibit and (request.page or request.remarks):
         raise UsageError("an exhibit holds only what its proof proves: omit --page, --in-page and --remarks")
     if request.page == "embedded" and not is_page_name(str(request.out)):
@@ -335,28 +350,28 @@ def _file_names(request: ExportRequest, bundle_bytes: int) -> tuple[str, str | N
     return name, name
 
 
-def _remarks(caller: NodeCaller, opening: Opening, *, encrypted: bool) -> Remarks:
+def _remarks(caller: NodeCaller, records: SessionRecords, *, encrypted: bool) -> Remarks:
+    opening = records.opening
     session = opening.session.hex()
     entries = caller.ask(ANNOTATIONS, AnnotationsArguments(sessions=[session]))["sessions"]
     marks = caller.ask(BOOKMARKS, SessionArguments(session=session))["bookmarks"]
-    secret = caller.unlock().session_secret(opening.key_generation, opening.session) if encrypted else None
+    secret = secret_of(caller.unlock(), records) if encrypted else None
     bookmarks = tuple((mark["position"], mark["text"]) for mark in marks)
     return Remarks(opening.session, entries[0]["label"] if entries else "", bookmarks, secret=secret)
 
 
-def _handover(caller: NodeCaller, request: ExportRequest, opening: Opening) -> bytes:
+def _handover(caller: NodeCaller, request: ExportRequest, records: SessionRecords) -> bytes:
     """Encrypt the session's secret for its recipients. Raise UsageError if there is no acceptable passphrase."""
-    from node.wallet.handover import own_session_secret, passphrase_handover, to_identity
-    from pipeline.proofs.handover_record import Handover, sign_handover
+    from node.wallet.handover import passphrase_handover, signed_handover, to_identity
 
     _check_recipients(request)
     secrets = caller.unlock()
-    secret = own_session_secret(secrets, opening)
+    secret = exportable_secret(secrets, records)
     if request.recipients:
-        recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(request.recipients))
-        return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
+        recipients = [to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(request.recipients)]
+        return signed_handover(secrets.identity, records.opening, recipients)
     subject = "the exhibit" if request.exhibit else "the playable bundle"
-    return passphrase_handover(secrets, opening, _passphrase(caller.home, request, subject))
+    return passphrase_handover(secrets, records.opening, _passphrase(caller.home, request, subject), secret)
 
 
 def _check_recipients(request: ExportRequest) -> None:

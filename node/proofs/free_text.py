@@ -11,6 +11,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.home.data_directory import Home
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.export.proof_bundle import deletion_in_proof
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.text.request_fields import check_type
 from pipeline.proofs.deletion import read_deletion
@@ -45,7 +46,7 @@ def list_free_text(home: Home, session: SessionId | str) -> tuple[FreeText, ...]
         )
         deletion = reader.get(DELETIONS, (records.opening.session,))
     assert records.manifest is not None
-    return free_text_in(records.opening, records.manifest, deletion)
+    return free_text_in(records.opening, records.manifest, deletion_in_proof(records, deletion))
 
 
 def free_text_in(opening: Opening, manifest: Manifest, deletion: bytes | None = None) -> tuple[FreeText, ...]:

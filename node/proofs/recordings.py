@@ -20,7 +20,7 @@ from node.text.console import format_time
 from node.wallet.passphrases import passphrase_from_others, unlock
 from node.wallet.vault import Secrets
 from pipeline.proofs.archive import chunk_name, entries
-from pipeline.proofs.bundle import ONLY_EXCERPT, Verdict, verify_bundle
+from pipeline.proofs.bundle import NEWER_FORMAT, ONLY_EXCERPT, Verdict, verify_bundle
 from pipeline.sealing.seal import SessionKeys
 
 
@@ -71,6 +71,8 @@ def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: cont
     verdict = verify_bundle(view, check_in_parallel)
     if verdict.faults or verdict.opening is None or verdict.manifest is None:
         first = verdict.faults[0]
+        if first.reason == NEWER_FORMAT:
+            raise CheckFailedError(f"{name} cannot be opened: {NEWER_FORMAT}; nothing was written")
         if first.reason == ONLY_EXCERPT:
             raise CheckFailedError(f"{name} is an excerpt, not a whole recording: add --excerpt to accept it")
         raise CheckFailedError(

@@ -5,7 +5,7 @@ to an identity    crypto_box_seal(secret, X25519 of the Ed25519 key): an anonymo
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from nacl import bindings
@@ -18,7 +18,7 @@ from consensus.signing import KeyPair
 from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError
 from node.wallet.pairing import USUAL, Cost
 from node.wallet.vault import Secrets
-from pipeline.proofs.handover_record import Handover, Recipient, sign_handover
+from pipeline.proofs.handover_record import Handover, Recipient, sign_forwarded, sign_handover
 from pipeline.proofs.manifest import Opening
 
 _NONCE: Final = 24
@@ -34,10 +34,19 @@ def own_session_secret(secrets: Secrets, opening: Opening) -> bytes:
     return secrets.session_secret(opening.key_generation, opening.session)
 
 
-def passphrase_handover(secrets: Secrets, opening: Opening, phrase: bytes) -> bytes:
-    """Return the signed `handover.cbor` with which a passphrase plays a session. Blocks; raises UnavailableError."""
-    recipient = to_passphrase(opening.session, own_session_secret(secrets, opening), phrase)
-    return sign_handover(Handover(opening.session, (recipient,)), secrets.identity, opening)
+def signed_handover(identity: KeyPair, opening: Opening, recipients: Iterable[Recipient]) -> bytes:
+    """Return the record that makes a bundle playable: the signer's own handover, or else a forwarded one."""
+    sign = sign_handover if identity.public == opening.identity else sign_forwarded
+    return sign(Handover(opening.session, tuple(recipients)), identity, opening)
+
+
+def passphrase_handover(secrets: Secrets, opening: Opening, phrase: bytes, secret: bytes | None = None) -> bytes:
+    """Return the signed record with which a passphrase plays a session. Blocks; raises UnavailableError.
+
+    Without the session's `secret`, it must be this node's own.
+    """
+    recipient = to_passphrase(opening.session, secret or own_session_secret(secrets, opening), phrase)
+    return signed_handover(secrets.identity, opening, [recipient])
 
 
 def to_passphrase(

@@ -233,7 +233,8 @@ async def proof(
     """Return a closed session's proof bundle, as `lucid-node export` writes it.
 
     If `export` would warn, the header `Lucid-Warnings` holds a JSON object with the reasons that apply: `no_anchors`,
-    `not_final`, and the first items of the lists `damage` and `timestamps`. Requires the scope `read:proofs`.
+    `not_final`, `unstated_deletion`, and the first items of the lists `damage` and `timestamps`. Requires the scope
+    `read:proofs`.
     """
     name, parts, warnings = await trio.to_thread.run_sync(partial(build_bundle, ask.home, session, with_chunks=chunks))
     file = f"{name}.html" if page else f"{name}.tar"

@@ -2,13 +2,14 @@
 
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from consensus.records import unpack
 from pipeline.exhibits import texts, texts_v2
 from pipeline.exhibits.names import (
+    DEFAULT_VERSION,
     FACTS,
-    LATEST_VERSION,
     PROOF,
     READABLE_TRAIL,
     SUMS,
@@ -35,7 +36,7 @@ class Exhibit:
         content: ExhibitContent,
         stamps: Sequence[StampedRecord],
         on_measured: Callable[[int], None],
-        version: int = LATEST_VERSION,
+        version: int = DEFAULT_VERSION,
     ) -> None:
         """Read the video and the sound once. Raises MalformedVideoError if the recording has no exhibit."""
         self._content = content
@@ -53,7 +54,7 @@ class Exhibit:
         """Yield each file's path and parts. Read a file to its end before the next, which may state its hash."""
         content = self._content
         readable_trail = texts.readable_trail if self.version == 1 else texts_v2.readable_trail
-        facts_page = texts.facts_page if self.version == 1 else texts_v2.facts_page
+        facts_page = texts.facts_page if self.version == 1 else partial(texts_v2.facts_page, version=self.version)
         yield self._hashed(VERSION_NAME, [b"%d\n" % self.version])
         yield self._hashed(VIDEO, self.video.parts())
         for name, parts in zip(self.part_names, self.video.stretch_files(), strict=False):

@@ -5,8 +5,13 @@ from collections.abc import Collection
 from typing import Final
 
 VERSION_NAME: Final = "lucid-exhibit"
-VERSIONS: Final = (1, 2)
-LATEST_VERSION: Final = VERSIONS[-1]
+FIRST_RELEASES: Final = {1: "0.6.0", 2: "0.7.0", 3: "0.8.0"}
+"""The oldest release that can check each version."""
+VERSIONS: Final = tuple(FIRST_RELEASES)
+DEFAULT_VERSION: Final = 2
+"""Scripts and auditors rely on it, so a later version is written only on request or where it is needed."""
+FORWARDED_VERSION: Final = 3
+"""The first version whose proof may have a forwarded handover."""
 VIDEO: Final = "video.mp4"
 READABLE_TRAIL: Final = "trail.txt"
 TRAIL: Final = "trail.jsonl"
@@ -21,7 +26,7 @@ _OWN_WORDS: Final = re.compile(r"video|trail|proof|facts|sha256sums|lucid-exhibi
 
 
 def part_names(stretches: int) -> list[str]:
-    """Return the paths of the further videos of version 2, for a video with this many stretches of one size."""
+    """Return the paths of the further videos from version 2 on, for a video with this many stretches of one size."""
     count = min(stretches, PARTS_MAX) if stretches > 1 else 0
     return [f"parts/video-{number:02}.mp4" for number in range(1, count + 1)]
 

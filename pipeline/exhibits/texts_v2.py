@@ -1,4 +1,4 @@
-"""The readable files of an exhibit of version 2: the trail and the page of facts."""
+"""The readable files of an exhibit of version 2 or 3: the trail and the page of facts."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -8,7 +8,7 @@ from string import Template
 from typing import Final
 
 from pipeline.exhibits import texts
-from pipeline.exhibits.names import PARTS_MAX, part_names
+from pipeline.exhibits.names import FIRST_RELEASES, PARTS_MAX, part_names
 from pipeline.exhibits.texts import ExhibitContent, StampedRecord, escaped, format_position, format_utc
 from pipeline.exhibits.trail_sentences import Event, TrailSentences, fold_input, read_events
 from pipeline.exhibits.video import ExhibitVideo
@@ -22,6 +22,10 @@ _TORN_JOURNAL: Final = re.compile(r"the journal of [a-z]+/[0-9]+ ended in [0-9]+
 _LOST: Final = (
     "A part of this recording was lost before it was sealed, by a power cut or a change, which the proof cannot tell "
     "apart. This exhibit has the part that was sealed."
+)
+_RELEASE: Final = (
+    "\n<b>It must be from Lucid {} or later.</b> Older tools cannot check this exhibit, and the independent checker "
+    "of 0.6.0 may wrongly call it not valid."
 )
 _INPUT_NOTE: Final = (
     'Keys and clicks are counted, and their content is not recorded. "Sent by" names the guest whose input Lucid',
@@ -119,7 +123,11 @@ def _describe_gap(gap: JoinedGap) -> str:
 
 
 def facts_page(
-    content: ExhibitContent, video: ExhibitVideo, digests: Mapping[str, str], stamps: Sequence[StampedRecord]
+    content: ExhibitContent,
+    video: ExhibitVideo,
+    digests: Mapping[str, str],
+    stamps: Sequence[StampedRecord],
+    version: int,
 ) -> bytes:
     """Return `facts.html`. `digests` has the SHA-256 of the files that it names. Raises MalformedError."""
     zero = content.opening.started + video.zero_ms
@@ -132,6 +140,8 @@ def facts_page(
         "parts": _parts_row(video),
         "interruptions": _omission_list(content, zero),
         "outcome": "It reports the loss, and must also print" if is_damaged else "It must succeed and print",
+        "release": _RELEASE.format(FIRST_RELEASES[version]) if version > 2 else "",
+        "version": str(version),
     }
     if content.disclosed is None and loss:
         values["what"] = "a screen recording"

@@ -8,12 +8,14 @@
     deletion.cbor     optional: when and why the chunks were deleted (pipeline.proofs.deletion)
     handover.cbor     optional: who can play the session besides its owner (pipeline.proofs.handover_record)
     timestamps.cbor   optional: RFC 3161 tokens for the signed records (pipeline.proofs.timestamps)
+    handover-for-lucid-0.8.0.cbor       in place of handover.cbor, from a node that is not the signer
     chunks/video-00000000.sealed …      only with --with-chunks
 
 Any `tar xf` can extract it. Each header depends only on name and size, padding is zeros, and two zero blocks end the
 file, so any other byte is a modification. Source: POSIX.1-1988 ustar.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -32,10 +34,17 @@ HANDOVER: Final = "handover.cbor"
 TIMESTAMPS: Final = "timestamps.cbor"
 OPTIONAL_FILES: Final = (ANCHORS, DELETION, HANDOVER, TIMESTAMPS)
 """The optional files that may follow the records, in this order."""
+FORWARDED: Final = "handover-for-lucid-0.8.0.cbor"
+"""A forwarded handover. It follows the optional files, and the version file does not declare it.
+
+Up to 0.7.0, verifiers call an unknown layout NOT VALID. They call a bundle with an unknown file NOT CHECKED instead,
+and print that file's name. Their independent checker does the same only for an unknown header, so its mode differs.
+"""
 VERSION_READ: Final = 200
 """How much of a version file is read. Every known one is shorter."""
 _VERSION_LISTED: Final = "3\n"
 _VERSION_EXCERPT: Final = "4\n"
+_LATEST_LAYOUT: Final = 4
 _BLOCK: Final = 512
 _END: Final = bytes(2 * _BLOCK)
 
@@ -64,16 +73,23 @@ def excerpt_files(version: bytes) -> tuple[str, ...] | None:
     return added if HANDOVER in added and excerpt_layout(added) == version else None
 
 
+def is_newer_layout(version: bytes) -> bool:
+    """Return whether a version file starts with the number of a layout that a later release has introduced."""
+    number = re.match(rb"([1-9][0-9]*)\n", version)
+    return number is not None and int(number[1]) > _LATEST_LAYOUT
+
+
 def chunk_name(chunk: Chunk) -> str:
     """Return the path of a chunk inside a bundle."""
     return f"{CHUNKS}{chunk.stream.name.lower()}-{chunk.index:08d}.sealed"
 
 
 def header(name: str, size: int) -> bytes:
-    """Return the 512-byte ustar header of a file, with mode 0644 and no owner or timestamp."""
+    """Return the 512-byte ustar header of a file, with a fixed mode and no owner or timestamp."""
+    mode = b"0000600\0" if name == FORWARDED else b"0000644\0"
     fields = (
         name.encode().ljust(100, b"\0"),
-        b"0000644\0" + b"0000000\0" * 2,
+        mode + b"0000000\0" * 2,
         b"%011o\0" % size,
         b"%011o\0" % 0,
         b" " * 8,

@@ -9,7 +9,7 @@ Problems are returned as faults and never raised: `verify` accepts any input. Th
 implements the same rules with the same messages. Source: docs/internals/architecture.md, docs/internals/protocol.md §9.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
@@ -24,6 +24,7 @@ from pipeline.proofs.archive import (
     ANCHORS,
     CHUNKS,
     DELETION,
+    FORWARDED,
     HANDOVER,
     RECORDS,
     TIMESTAMPS,
@@ -32,10 +33,11 @@ from pipeline.proofs.archive import (
     chunk_name,
     entries,
     excerpt_files,
+    is_newer_layout,
     optional_files,
 )
 from pipeline.proofs.deletion import Deletion, verify_deletion
-from pipeline.proofs.handover_record import Handover, read_handover
+from pipeline.proofs.handover_record import Handover, read_forwarded, read_handover
 from pipeline.proofs.link_guests import link_participants, unproven_by_link
 from pipeline.proofs.manifest import (
     Chunk,
@@ -68,6 +70,7 @@ HEAD_FAULTS_MAX: Final = 1_000
 # A verdict's JSON has statements and reasons only as text, so code selects one by comparing it with its constant.
 CHUNK_MISSING: Final = "missing"
 ONLY_EXCERPT: Final = "this is an excerpt, not a whole recording"
+NEWER_FORMAT: Final = "it has a newer format than this verifier knows: use a newer version of Lucid"
 NO_TIME: Final = "when it was recorded: the times are not confirmed by an anchor or a witness"
 NO_SIGNER: Final = "who the signer is, unless you compare the signer's key with one that you trust"
 NO_PERSON: Final = "who used a guest's key, and whether that person read the notice or looked at the screen"
@@ -124,6 +127,8 @@ class Verdict:
     """The bundle's timestamps, unverified. Verifying them requires trusted roots (pipeline.proofs.timestamps)."""
     signed: tuple[bytes, bytes] = (b"", b"")
     """The signed opening and manifest as they were encoded, which is what timestamps cover."""
+    forwarded_by: NodeId | None = None
+    """The node that made the bundle playable, if the signer did not."""
 
     @property
     def valid(self) -> bool:
@@ -171,7 +176,8 @@ class Verdict:
             "what its policy allowed: the recorder crashed before the policy was added to the manifest",
         ) * self._is_policy_missing
         person = (NO_PERSON,) if self.manifest and self.manifest.participants else ()
-        return (*without, *unknown, *by_link, *person, *NOT_PROVEN)
+        forwarded = [_describe_forwarding(self.forwarded_by)] if self.forwarded_by else []
+        return (*without, *unknown, *forwarded, *by_link, *person, *NOT_PROVEN)
 
     @property
     def _is_policy_missing(self) -> bool:
@@ -188,6 +194,10 @@ def _describe_guest(guest: Participant, *, by_link: bool) -> str:
     if by_link:
         return f"that key {guest.key.hex()} came by link and {_ROLE_TEXTS[guest.role]}"
     return f"that the holder of key {guest.key.hex()} signed the recording notice and {_ROLE_TEXTS[guest.role]}"
+
+
+def _describe_forwarding(key: NodeId) -> str:
+    return f"that the signer agreed to pass the recording on: the holder of key {key.hex()} made this file playable"
 
 
 @dataclass(slots=True)
@@ -248,6 +258,8 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     findings = _Findings()
     files = _read_files(findings, archive)
     version = bytes(files.get(VERSION_NAME, b"")[:VERSION_READ])
+    if is_newer_layout(version):  # it may break any rule below, so nothing counts as a fault of the recording
+        return Verdict((Fault("packaging", NEWER_FORMAT),))
     if excerpt_files(version) is not None:
         return Verdict((Fault("bundle", ONLY_EXCERPT), *findings.faults))
     added = optional_files(version)
@@ -255,6 +267,8 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
         unknown = f"of an unsupported layout ({version!r}): use a newer version of Lucid" if version else "missing"
         findings.add("bundle", f"this is not a readable proof bundle: {VERSION_NAME} is {unknown}")
         return Verdict(tuple(findings.faults))
+    if FORWARDED in files and HANDOVER not in added:
+        added = (*added, FORWARDED)
     for name in (*RECORDS, *added):
         if name not in files:
             findings.add("bundle", f"{name} is missing from the bundle")
@@ -269,11 +283,21 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     more = {name: bytes(files[name]) for name in added if name in files}
     if DELETION in more:
         verdict = with_deletion(verdict, more[DELETION])
-    if (of := verdict.opening) and HANDOVER in more:
-        handover = findings.try_parse(HANDOVER, lambda: read_handover(more[HANDOVER], of))
-        verdict = replace(verdict, handover=handover)
+    verdict = _with_handover(findings, verdict, more)
     faults = (*findings.faults, *verdict.faults)
     return replace(verdict, faults=faults, anchors=more.get(ANCHORS), timestamps=more.get(TIMESTAMPS))
+
+
+def _with_handover(findings: _Findings, verdict: Verdict, files: Mapping[str, bytes]) -> Verdict:
+    """Add the signer's handover or a forwarded one, if it is among a bundle's files."""
+    opening = verdict.opening
+    if opening and HANDOVER in files:
+        return replace(verdict, handover=findings.try_parse(HANDOVER, lambda: read_handover(files[HANDOVER], opening)))
+    if opening and FORWARDED in files:
+        forwarded = findings.try_parse("forwarded handover", lambda: read_forwarded(files[FORWARDED], opening))
+        if forwarded is not None:
+            return replace(verdict, handover=forwarded.handover, forwarded_by=forwarded.by)
+    return verdict
 
 
 def _read_files(findings: _Findings, archive: memoryview) -> dict[str, memoryview]:

@@ -5,13 +5,16 @@
 The signature shows a verifier that the owner granted access, and makes any change a fault. The secret decrypts only
 this session's chunks: it reveals neither another session's secret nor the master key. The encryption is implemented in
 node.wallet.handover.
+
+A node that received the session signs a ForwardedHandover with its own key instead. The content does not depend on
+either signature: the listing commits to each chunk's key, so no other secret passes, whoever encloses it.
 """
 
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
 from consensus.encoding import MalformedError
-from consensus.ids import SessionId
+from consensus.ids import NodeId, SessionId
 from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import KeyPair, verify
 from pipeline.proofs.manifest import Opening, Signed
@@ -41,6 +44,15 @@ class Handover:
     recipients: Annotated[tuple[Recipient, ...], Most(RECIPIENTS_MAX)]
 
 
+@dataclass(frozen=True, slots=True)
+class ForwardedHandover:
+    """A handover by a node that has the secret of another node's session."""
+
+    VERSION: ClassVar = 1
+    by: Annotated[NodeId, Size(32)]
+    handover: Handover
+
+
 def sign_handover(handover: Handover, identity: KeyPair, opening: Opening) -> bytes:
     """Sign the record that lets recipients play a session, and return it as the bundle's `handover.cbor`."""
     body = pack(handover)
@@ -53,6 +65,26 @@ def read_handover(data: bytes, opening: Opening) -> Handover:
     if not verify(opening.identity, signed.signature, "handover", opening.network, signed.body):
         raise MalformedError("its signature does not match the session's identity")
     handover = unpack(Handover, signed.body)
+    _check_handover(handover, opening)
+    return handover
+
+
+def sign_forwarded(handover: Handover, identity: KeyPair, opening: Opening) -> bytes:
+    """Sign the record that lets recipients play another node's session."""
+    body = pack(ForwardedHandover(NodeId(identity.public), handover))
+    return pack(Signed(body, identity.sign("forwarding", opening.network, body)))
+
+
+def read_forwarded(data: bytes, opening: Opening) -> ForwardedHandover:
+    """Decode a forwarded handover. Raises MalformedError unless the key that it names signed it for this session."""
+    signed = unpack(Signed, data)
+    forwarded = unpack(ForwardedHandover, signed.body)
+    if not verify(forwarded.by, signed.signature, "forwarding", opening.network, signed.body):
+        raise MalformedError("its signature does not match the key that it names")
+    _check_handover(forwarded.handover, opening)
+    return forwarded
+
+
+def _check_handover(handover: Handover, opening: Opening) -> None:
     if handover.session != opening.session or not handover.recipients:
         raise MalformedError("it belongs to another session or has no recipients")
-    return handover

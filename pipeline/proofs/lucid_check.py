@@ -58,6 +58,7 @@ LAST, RAW = 1, 2
 EPHEMERAL = 0
 ZEROS = bytes(32)
 PLAINTEXT_BYTES = 64_000_000
+FORWARDED = "handover-for-lucid-0.8.0.cbor"
 WAITING = "waiting for the first guest"
 WAITS = (WAITING, f"{WAITING}; the process that sees the screen was still starting")
 LOCKED = "the passphrase is needed: add --passphrase-file FILE, or run this in a terminal and type it"
@@ -143,6 +144,7 @@ POLICY = _record(
 DELETION = _record(session=B32, manifest=B32, by=B32, at=U64, cause=_number(1), reason=_text(500), chunks=U64, size=U64)
 RECIPIENT = _record(key=_bytes(32), passes=_number(16), memory=_number(2**28), salt=_bytes(16), sealed=_bytes(256))
 HANDOVER = _record(session=B32, recipients=_array(RECIPIENT, 64))
+FORWARDED_HANDOVER = _record(by=B32, handover=HANDOVER)
 TIMESTAMPS = _record(tokens=_array(_record(kind=_number(2), number=U64, response=_bytes(32768)), 2**20))
 DISCLOSURE = _record(key=B32, ranges=_array(_record(start=U64, stop=U64), 4096), blocks=_bytes(), siblings=_bytes())
 
@@ -206,7 +208,8 @@ def read_at(file: IO[bytes], position: int, size: int) -> bytes:
 
 def tar_header(name: bytes, size: int) -> bytes:
     """Return the header that a bundle has for a file."""
-    before = name.ljust(100, b"\0") + b"0000644\0" + b"0000000\0" * 2 + b"%011o\0" % size + b"00000000000\0"
+    mode = b"0000600\0" if name == FORWARDED.encode() else b"0000644\0"
+    before = name.ljust(100, b"\0") + mode + b"0000000\0" * 2 + b"%011o\0" % size + b"00000000000\0"
     after = b"0".ljust(101, b"\0") + b"ustar\x0000".ljust(72, b"\0") + b"0000000\0" * 2
     return (before + b"%06o\0 " % sum(before + b" " * 8 + after) + after).ljust(512, b"\0")
 
@@ -224,6 +227,10 @@ def index_archive(file: IO[bytes]) -> dict[str, tuple[int, int]]:
             raise NotCheckedError("this is not a proof as Lucid writes it: unpack it, or ask for the original file")
         require(name.decode("latin-1") not in files, f"the archive has {name!r} twice")
         files[name.decode("latin-1")] = (position + 512, size)
+        if name == b"lucid-bundle":  # a newer layout may break every other rule
+            layout = re.match(rb"([1-9][0-9]*)\n", read_at(file, position + 512, min(size, 200)))
+            if layout and int(layout[1]) > 4:
+                raise NotCheckedError(f"it is a bundle of layout {int(layout[1])}: use a newer checker")
         require(not any(read_at(file, position + 512 + size, -size % 512)), "the archive has data between its files")
         position += 512 + size + -size % 512
     if not files:
@@ -251,6 +258,7 @@ class Bundle:
         self.chunks: list[Record] = self.listing["chunks"]
         self.present = [chunk for chunk in self.chunks if file_name(chunk) in self.files]
         self.is_excerpt = self.read("lucid-bundle").startswith(b"4\n")
+        self.forwarded_by = b""
         self.tails: dict[str, list[Record]] = {}
         for head in self.heads:
             for tail in head["tails"]:
@@ -309,6 +317,8 @@ def check_layout(bundle: Bundle) -> None:
         require(len(bundle.present) in (0, len(bundle.chunks)), "some chunks are missing")
     require(bundle.read("lucid-bundle") == layout.encode(), "lucid-bundle does not state the files that are present")
     named = {*required, "manifest.json", *optional, *map(file_name, bundle.present)}
+    if FORWARDED in bundle.files and "handover.cbor" not in optional:
+        named.add(FORWARDED)
     require(named == set(bundle.files), f"files are missing or do not belong: {sorted(named ^ set(bundle.files))}")
 
 
@@ -467,6 +477,10 @@ def check_handover(bundle: Bundle) -> list[Record]:
     """Check 8, the handover: return the recipients that have a passphrase."""
     if bundle.is_excerpt:
         handover = bundle.load("handover.cbor", HANDOVER)
+    elif FORWARDED in bundle.files:
+        bundle.forwarded_by = decode(bundle.body(FORWARDED), FORWARDED_HANDOVER, FORWARDED)["by"]
+        signed = bundle.load(FORWARDED, SIGNED)
+        handover = bundle.signed("forwarding", signed, FORWARDED_HANDOVER, bundle.forwarded_by)["handover"]
     else:
         handover = bundle.signed("handover", bundle.load("handover.cbor", SIGNED), HANDOVER, bundle.opening["identity"])
     require(handover["session"] == bundle.opening["session"], "the handover is of another session")
@@ -483,7 +497,7 @@ def unlock(session: bytes, recipients: list[Record], passphrase: str) -> bytes:
     """Return the secret that a handover holds for a passphrase."""
     visible = re.sub(r"[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]", "", passphrase)
     spaced = "".join(" " if unicodedata.category(character) == "Zs" else character for character in visible)
-    password = unicodedata.normalize("NFC", spaced).strip().encode()
+    password = unicodedata.normalize("NFC", spaced).strip().encode(errors="surrogateescape")
     for recipient in recipients:
         passes, memory, salt, sealed = (recipient[name] for name in ("passes", "memory", "salt", "sealed"))
         associated = encode(["lucid/handover/v1", session, passes, memory, salt])
@@ -944,7 +958,7 @@ def exhibit_version(exhibit: dict[str, Opener]) -> int:
     with exhibit["lucid-exhibit"]() as member:
         stated = member.read(16)
     version = int(stated) if re.fullmatch(rb"[1-9][0-9]*\n", stated) else 1
-    if version > 2:
+    if version > 3:
         raise NotCheckedError(f"it is an exhibit of version {version}: use a newer checker")
     return version
 
@@ -1066,7 +1080,7 @@ def check_records(bundle: Bundle) -> list[Record]:
         check_chunk(bundle, chunk)
     if "deletion.cbor" in bundle.files:
         check_deletion(bundle)
-    return check_handover(bundle) if "handover.cbor" in bundle.files else []
+    return check_handover(bundle) if {"handover.cbor", FORWARDED} & bundle.files.keys() else []
 
 
 def check_file(file: IO[bytes] | Path, ask_passphrase: Callable[[], str], streams: list[IO[bytes]]) -> Result:
@@ -1144,6 +1158,8 @@ def describe_records(bundle: Bundle) -> Iterator[str]:
         yield f"Waited: {clock(max(waits))} for the first guest, with nothing captured"
     yield f"Heads: {len(bundle.heads)}; gaps: {count_gaps(manifest['gaps'])}; guests: {len(manifest['participants'])}"
     yield f"Chunks: {len(bundle.chunks)} listed, {len(bundle.present)} in this file"
+    if bundle.forwarded_by:
+        yield f"Forwarded: not the signer, but the holder of key {bundle.forwarded_by.hex()} made this file playable"
     if "deletion.cbor" in bundle.files:
         yield "Deleted: the signer states that the recording was deleted"
 
@@ -1178,7 +1194,7 @@ def describe_content(result: Result) -> Iterator[str]:
 def read_passphrase(path: str | None) -> str:
     """Return the first line of a file or, on a terminal, what the user types. It is empty if there is neither."""
     if path is not None:
-        with open(path, encoding="utf-8") as file:
+        with open(path, encoding="utf-8", errors="surrogateescape") as file:  # Lucid takes other bytes as they are
             return file.readline().removesuffix("\n")
     return getpass.getpass("Passphrase (Enter to skip the content): ") if sys.stdin.isatty() else ""
 

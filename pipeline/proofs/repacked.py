@@ -7,11 +7,13 @@ names.
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from enum import Enum, auto
 from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from pipeline.proofs.archive import (
+    FORWARDED,
     OPTIONAL_FILES,
     RECORDS,
     VERSION_NAME,
@@ -25,7 +27,7 @@ from pipeline.proofs.archive import (
 EXTENDED_HEADER_BYTES_MAX: Final = 1 << 20
 
 _BLOCK: Final = 512
-_NAMED: Final = (VERSION_NAME, *RECORDS, *OPTIONAL_FILES)
+_NAMED: Final = (VERSION_NAME, *RECORDS, *OPTIONAL_FILES, FORWARDED)
 _STREAMS: Final = ("video", "audit", "sound")
 _CHUNK: Final = re.compile(r"chunks/(video|audit|sound)-[0-9]{8}\.sealed")
 _LITTER: Final = re.compile(r"(^|/)(__MACOSX/|\._[^/]*\Z|(\.DS_Store|Thumbs\.db|desktop\.ini)\Z)")
@@ -35,8 +37,22 @@ _SIZE: Final = re.compile(rb" *([0-7]+)[ \0]*")
 _PAX_RECORD: Final = re.compile(rb"([0-9]{1,9}) ([^=]+)=")
 
 
+class PackagingCause(Enum):
+    """The kind of a packaging problem, which determines the remedy."""
+
+    DAMAGED = auto()
+    PACKED = auto()
+    """A person can take the proof out of the file."""
+    NO_PROOF = auto()
+    NEWER = auto()
+
+
 class PackagingError(LucidError):
     """A file cannot be unpacked to exactly one bundle. This says nothing about the bundle's content."""
+
+    def __init__(self, problem: str, cause: PackagingCause = PackagingCause.DAMAGED) -> None:
+        super().__init__(problem)
+        self.cause = cause
 
 
 def damaged(container: str) -> PackagingError:
@@ -137,7 +153,8 @@ def bundle_files(files: Mapping[str, memoryview]) -> list[Entry] | None:
             ranked[len(_NAMED) + _STREAMS.index(chunk[1]), name] = Entry(name, data)
         else:
             raise PackagingError(
-                f'the archive mixes the files of a bundle with "{path}": remove that file, or ask for the original'
+                f'the archive mixes the files of a bundle with "{path}": remove that file, or ask for the original',
+                PackagingCause.PACKED,
             )
     return [ranked[rank] for rank in sorted(ranked)]
 

@@ -1,6 +1,7 @@
 """The ZIP files that Lucid writes, in readers that use the directory and in one that cannot seek."""
 
 import random
+import struct
 import subprocess
 import time
 import zipfile
@@ -8,7 +9,8 @@ from io import BytesIO
 
 import pytest
 
-from node.files.zip_stream import ZipEntry, zip_parts, zip_size
+from node.files.input_files import map_input
+from node.files.zip_stream import SizedParts, ZipEntry, zip_parts, zip_size
 from node.sessions.export.proof_page import stream_zip
 from node.sharing.files.folder_archive import FolderArchive
 from pipeline.proofs.zip_directory import zip_members
@@ -44,15 +46,25 @@ def test_java_unpacks_downloads_and_folders_from_a_pipe(tmp_path):
     assert listed.decode().split() == sorted(files)
 
 
+@pytest.mark.parametrize(("size", "is_announced"), [(4_294_639_630, False), (4_294_639_631, True)])
+def test_the_header_announces_exactly_the_members_whose_packed_size_needs_zip64(size, is_announced):
+    assert (zip_size([("a", size)]) - zip_size([("a", 0)]) + 5 > 0xFFFF_FFFF) == is_announced
+    header = next(stream_zip([("a", SizedParts([], size))]))
+    assert header.endswith(b"a" + struct.pack("<2H2Q", 1, 16, 0, 0)) == is_announced
+
+
 @pytest.mark.long
 @pytest.mark.needs("openjdk")
-def test_a_member_above_4_gib_can_be_read_both_ways(tmp_path):
+@pytest.mark.parametrize("known_bytes", [0, 257 << 24])
+def test_a_member_above_4_gib_can_be_read_both_ways(known_bytes, tmp_path):
     zeros, path = bytes(1 << 24), tmp_path / "large.zip"
     reader = subprocess.Popen(["jar", "t"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     with reader, path.open("wb") as sparse:
-        for part in stream_zip([("large", [zeros] * 257), ("after", [b"small"])]):
+        for part in stream_zip([("large", SizedParts([zeros] * 257, known_bytes)), ("after", [b"small"])]):
             reader.stdin.write(part)
             sparse.write(part) if len(part) < len(zeros) // 2 else sparse.seek(len(part), 1)
         assert reader.communicate()[0].split() == [b"large", b"after"]
     with zipfile.ZipFile(path) as opened:
         assert (opened.getinfo("large").file_size, opened.read("after")) == (257 << 24, b"small")
+    with map_input(path) as view:
+        assert [member.size for member in zip_members(view)] == [257 << 24, 5]

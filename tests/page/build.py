@@ -21,7 +21,7 @@ from node.network_spec.network_file import Genesis
 from pipeline.excerpts.disclosure import Disclosure
 from pipeline.proofs.deletion import Deletion
 from pipeline.proofs.delivery import Delivery
-from pipeline.proofs.handover_record import Handover
+from pipeline.proofs.handover_record import ForwardedHandover, Handover
 from pipeline.proofs.manifest import Head, Listing, Manifest, Opening, Signed
 from pipeline.proofs.policy import Policy
 from pipeline.proofs.timestamps import Timestamps
@@ -43,6 +43,7 @@ READ: Final = (
     Delivery,
     Disclosure,
     Handover,
+    ForwardedHandover,
     Policy,
     Timestamps,
     AnchorEvidence,

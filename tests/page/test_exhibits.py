@@ -15,7 +15,8 @@ from tests.browser import browser
 from tests.node.proofs.long_recordings import record_damaged, record_desktop
 from tests.page.build import PAGE
 from tests.page.in_browser import unlock, until, wait_for_result
-from tests.vectors.make_exhibit import DIRECTORY, DIRECTORY_V2, PHRASE
+from tests.pipeline.sessions import archived
+from tests.vectors.make_exhibit import DIRECTORY, DIRECTORY_V2, DIRECTORY_V3, PHRASE
 
 pytestmark = pytest.mark.component
 
@@ -62,6 +63,19 @@ async def test_the_video_is_compared_and_the_typing_is_attributed(kind, tmp_path
         await until(page, "$('elapsed').innerText === '0:00 / 0:47' && $('gap').hidden && $('video').videoWidth")
 
 
+async def test_a_forwarded_recording_is_whole_and_a_newer_bundle_is_not_checked(tmp_path):
+    files = files_of(DIRECTORY_V3 / "session.zip")
+    async with browser("chromium", tmp_path) as page:
+        await page.show(PAGE)
+        headline, report = await compare(page, tmp_path / "forwarded.zip", files)
+        assert headline == f"The proof is intact. {MATCHES}"
+        for words in ("It ended early.", "Another computer than the signer's", "Every signed part of the recording"):
+            assert words in report
+        assert "xcerpt:" not in report
+        await choose(page, tmp_path / "newer.zip", {"proof.tar": archived({"lucid-bundle": b"5\n"})})
+        assert await page.run(HEADLINE) == "Not checked: the file has a newer format"
+
+
 async def test_a_changed_video_or_trail_is_not_valid(tmp_path):
     files, other, part = (
         files_of(DIRECTORY_V2 / "session.zip"),
@@ -98,7 +112,7 @@ async def test_headlines_claim_only_what_was_compared(tmp_path):
             (
                 ({"better.mp4": b""}, "Not valid"),
                 ({"Trail (1).txt": b""}, "Not valid"),
-                ({"lucid-exhibit": b"3\n"}, "Not checked"),
+                ({"lucid-exhibit": b"4\n"}, "Not checked"),
             )
         ):
             assert (await choose(page, tmp_path / f"added{number}.zip", files | added)).startswith(headline)

@@ -1,4 +1,4 @@
-"""Creates `exhibit_v1/` and `exhibit_v2/` unless they exist: `python -m tests.vectors.make_exhibit`."""
+"""Creates `exhibit_v1/` to `exhibit_v3/` unless they exist: `python -m tests.vectors.make_exhibit`."""
 
 import zipfile
 from pathlib import Path
@@ -13,9 +13,9 @@ from pipeline.excerpts.container import read_excerpt, write_excerpt
 from pipeline.excerpts.content import open_excerpt
 from pipeline.exhibits.files import Exhibit, stamped_records
 from pipeline.exhibits.texts import _EVENTS, _FIELDS, _PRESSES
-from pipeline.proofs.archive import HANDOVER, TIMESTAMPS, VERSION_NAME, chunk_name, layout
+from pipeline.proofs.archive import FORWARDED, HANDOVER, TIMESTAMPS, VERSION_NAME, chunk_name, layout
 from pipeline.proofs.bundle import verify_bundle
-from pipeline.proofs.handover_record import Handover, sign_handover
+from pipeline.proofs.handover_record import Handover, sign_forwarded, sign_handover
 from pipeline.proofs.manifest import Closer, sign
 from pipeline.proofs.timestamps import RecordKind, Timestamp, Timestamps
 from pipeline.sources.activity.audit_buffer import line
@@ -27,8 +27,10 @@ from tests.pipeline.sessions import archived, keys, retold
 
 DIRECTORY = Path(__file__).with_name("exhibit_v1")
 DIRECTORY_V2 = Path(__file__).with_name("exhibit_v2")
+DIRECTORY_V3 = Path(__file__).with_name("exhibit_v3")
 PHRASE = b"correct horse battery staple"
 CHEAP = (1, 8192)
+ARCHIVE = KeyPair.from_seed(b"\6" * 32)
 GUEST = KeyPair.from_seed(b"\7" * 32)
 
 
@@ -76,6 +78,9 @@ def main(directory, version):
     else:
         changes = {"resizes_s": (15, 40), "pause_s": (33, 36), "wait_s": 3}
         made = record_desktop(seconds=50, key_s=10, chunk_s=35, events=visit_events(), guest=GUEST, **changes)
+    crashed = retold(made, ended=made.manifest.ended, complete=False, closer=Closer.IDENTITY, reason="it <died>")
+    if version == 3:
+        made = crashed
     session, network = made.opening.session, made.opening.network
     root = certify("Root", None, CA)
     authority = certify("TSA", root, TIME_STAMPING)
@@ -86,16 +91,18 @@ def main(directory, version):
     head = Timestamp(RecordKind.HEAD, 0, stamp(authority, pack(sign(made.heads[0], made.terms.ephemeral, network))))
     closing = Timestamp(RecordKind.MANIFEST, 0, stamp(authority, made.signed_manifest()))
     handover = Handover(session, (to_passphrase(session, made.terms.secret, PHRASE, CHEAP),))
-    files = made.records() | {
-        VERSION_NAME: layout([HANDOVER, TIMESTAMPS]),
-        HANDOVER: sign_handover(handover, made.terms.identity, made.opening),
-        TIMESTAMPS: pack(Timestamps((head, closing))),
-    }
+    tokens = pack(Timestamps((head, closing)))
+    if version == 3:
+        forwarded = sign_forwarded(handover, ARCHIVE, made.opening)
+        added = {VERSION_NAME: layout([TIMESTAMPS]), TIMESTAMPS: tokens, FORWARDED: forwarded}
+    else:
+        signed = sign_handover(handover, made.terms.identity, made.opening)
+        added = {VERSION_NAME: layout([HANDOVER, TIMESTAMPS]), HANDOVER: signed, TIMESTAMPS: tokens}
+    files = made.records() | added
     proof = archived(files | {chunk_name(chunk): made.read(chunk) for chunk in made.chunks})
     records = verify_bundle(memoryview(proof))
     write(directory / "session.zip", session_content(records, made.read, made.terms.secret), records, proof, version)
 
-    crashed = retold(made, ended=made.manifest.ended, complete=False, closer=Closer.IDENTITY, reason="it <died>")
     recording = opened(crashed)
     wait = 3000 if version > 1 else 0  # positions count from the first picture
     narrow, wide = (
@@ -112,6 +119,6 @@ def main(directory, version):
 
 
 if __name__ == "__main__":
-    for number, folder in enumerate((DIRECTORY, DIRECTORY_V2), 1):
+    for number, folder in enumerate((DIRECTORY, DIRECTORY_V2, DIRECTORY_V3), 1):
         if not folder.exists():
             main(folder, number)

@@ -22,6 +22,7 @@ quotes do no harm. All errors are reported together, with their line numbers; `l
 
 | environment variable | effect |
 | --- | --- |
+| `LUCID_EXHIBIT_VERSION` | the [format of exhibits](proofs.md#versions), unless `--exhibit-version` is given |
 | `LUCID_HOME` | the data directory, unless `--home` is given |
 | `LUCID_PASSPHRASE_FILE` | a file whose first line is the vault passphrase, unless `--passphrase-file` is given |
 | `LUCID_SUPERVISED` | `1` says that a container or [your own unit](install.md#your-own-unit) starts the node at boot |

@@ -12,6 +12,7 @@ from node.commands.library.export_batch import add_sessions, is_batch, run_batch
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
+from node.proofs.bundles import UNSTATED_DELETION
 from node.proofs.excerpt_selection import ChosenSpan, ExcerptSelection, parse_span, split_spans
 from node.proofs.export import (
     ExportRequest,
@@ -22,12 +23,13 @@ from node.proofs.export import (
     with_possible_selection,
 )
 from node.proofs.free_text import FREE_TEXT_HEADING, list_free_text
+from node.proofs.oldest_verifier import VERIFIER_ADVICE
 from node.sessions.export.coverage import format_spans
 from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
 from node.text.console import Console, clock, shell_word, size
-from pipeline.exhibits.names import LATEST_VERSION, VERSIONS
+from pipeline.exhibits.names import VERSIONS
 from pipeline.stream import Stream
 
 
@@ -35,7 +37,13 @@ def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
     if is_batch(args):
         return run_batch_export(args, home, console, partial(_request, args, console))
-    request = with_possible_selection(home, _request(args, console))
+    asked = _request(args, console)
+    request = with_possible_selection(home, asked)
+    if request.selection != asked.selection:
+        console.warn(
+            f"another node recorded this session, so an exhibit of version {request.exhibit_version} can hold it only "
+            "as an excerpt: version 3 has the whole recording"
+        )
     secrets = None
     if request.selection is not None:
         secrets = NodeCaller(home, args.passphrase_file).unlock()
@@ -91,7 +99,7 @@ def _request(args: argparse.Namespace, console: Console) -> ExportRequest:
         remarks=args.remarks,
         excerpt=excerpt,
         exhibit=args.exhibit,
-        exhibit_version=args.exhibit_version or LATEST_VERSION,
+        exhibit_version=args.exhibit_version,
         from_admission=args.from_admission,
     )
 
@@ -127,7 +135,7 @@ def _print_result(request: ExportRequest, result: ExportResult, home: Home, cons
         _print_exhibit_steps(request, result, console)
     elif request.is_playable:
         _print_playback(request, result, console)
-    elif not result.deleted:
+    elif not (result.deleted or result.warnings.unstated_deletion):
         console.say("The auditor cannot watch the recording. To allow that, export it with --playable.")
     if result.excerpt is not None:
         console.say("Watch these spans before you send it: a secret may be on the screen outside the withheld times.")
@@ -152,6 +160,7 @@ def _print_result(request: ExportRequest, result: ExportResult, home: Home, cons
             "playable": request.is_playable,
             "recipients": [*request.recipients],
             "fingerprint": result.fingerprint,
+            "oldest_verifier": result.oldest_verifier,
             "remarks": result.has_remarks,
             "free_text": [item.to_json() for item in result.free_text],
             **({"before_guest_ms": result.before_guest_ms} if result.before_guest_ms else {}),
@@ -174,6 +183,8 @@ def _print_files(request: ExportRequest, result: ExportResult, console: Console)
     what = "with its chunks" if result.with_chunks else "without its chunks (--with-chunks adds them)"
     if result.deleted:
         what = "with the record of its deletion"
+    elif result.warnings.unstated_deletion:
+        what = "with only its signed records"
     elif request.exhibit:
         what = "as an exhibit" if result.excerpt is None else "as the exhibit of an excerpt"
     elif result.excerpt is not None:
@@ -194,6 +205,8 @@ def _print_contents(request: ExportRequest, result: ExportResult, console: Conso
             "warning: the session's close is not final yet, so this bundle fails `--require final`: "
             + warnings.not_final
         )
+    if warnings.unstated_deletion:
+        console.warn(f"warning: {UNSTATED_DELETION}")
     if result.first_voters is not None:
         console.say(
             "To stay small, its proof starts at recent voters. The auditor also needs a recent file from "
@@ -223,6 +236,7 @@ def _print_verification(result: ExportResult, home: Home, console: Console) -> N
         console.say(f"To verify it: lucid-node verify {source}")
     if page is not None and page != bundle:
         console.say(f"Or open {page} in a browser and choose {Path(bundle).name} there. The page works offline.")
+    console.say(VERIFIER_ADVICE.format("it", result.oldest_verifier))
 
 
 def _print_playback(request: ExportRequest, result: ExportResult, console: Console) -> None:
@@ -308,7 +322,8 @@ def define_export(parser: CommandParser) -> None:
         metavar="N",
         type=int,
         choices=VERSIONS,
-        help="the exhibit's format: 1 for an auditor who has Lucid 0.6.0 (default: 2)",
+        help="the exhibit's format: 1 needs Lucid 0.6.0 to check, 2 needs 0.7.0, and 3 needs 0.8.0 "
+        "(default: 2, and 3 for a whole session that another node recorded)",
     )
     parser.add_argument(
         "--remarks",

@@ -13,8 +13,10 @@ from node.exits import DONE, NO, ErrorId, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.proofs.batch_export import INDEX, BatchEntry, BatchOutcome, describe_batch, name_entry
 from node.proofs.batch_files import write_batch
+from node.proofs.bundles import UNSTATED_DELETION
 from node.proofs.export import ExportRequest, ExportResult, check_request
 from node.proofs.free_text import FREE_TEXT_HEADING
+from node.proofs.oldest_verifier import VERIFIER_ADVICE, newest_release
 from node.sessions.calls import ANNOTATIONS, AnnotationsArguments
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.read_home import open_for_reading, resolve_session
@@ -51,16 +53,22 @@ def run_batch_export(
         console.result({"sessions": [_to_json(BatchOutcome(entry)) for entry in entries], "dry_run": True})
         return DONE
     console.log_sessions(entry.session for entry in entries)
+    releases = set[str]()
+
+    def on_export(result: ExportResult) -> None:
+        releases.add(result.oldest_verifier)
+        _warn(result, console)
+
     with progress_lines(console) as progress:
         outcomes = write_batch(
             caller,
             entries,
             request,
-            on_export=lambda result: _warn(result, console),
+            on_export=on_export,
             on_outcome=lambda outcome: _print_outcome(outcome, console),
             progress=progress,
         )
-    _print_result(request, outcomes, console)
+    _print_result(request, outcomes, newest_release(releases), console)
     console.logged_outcome = "failed"  # it applies only to the exit code 1, which is no refusal here
     return NO if any(outcome.problem for outcome in outcomes) else DONE
 
@@ -101,6 +109,8 @@ def _warn(result: ExportResult, console: Console) -> None:
     warnings += result.warnings.timestamps
     if result.warnings.not_final is not None:
         warnings.append(f"its close is not final yet: {result.warnings.not_final}")
+    if result.warnings.unstated_deletion:
+        warnings.append(UNSTATED_DELETION)
     if result.before_guest_ms:
         warnings.append(f"it shows the screen before the first guest joined at {clock(result.before_guest_ms / 1000)}")
     for warning in warnings:
@@ -117,7 +127,7 @@ def _print_outcome(outcome: BatchOutcome, console: Console) -> None:
         console.say(f"  {outcome.entry.session[:12]}  {size(file.size):>10}  {file.name}")
 
 
-def _print_result(request: ExportRequest, outcomes: list[BatchOutcome], console: Console) -> None:
+def _print_result(request: ExportRequest, outcomes: list[BatchOutcome], release: str | None, console: Console) -> None:
     exported = [outcome for outcome in outcomes if not outcome.problem]
     total = sum(file.size for outcome in outcomes for file in outcome.files)
     count = format_count(len(outcomes), "session")
@@ -127,6 +137,8 @@ def _print_result(request: ExportRequest, outcomes: list[BatchOutcome], console:
         console.warn(f"warning: the videos and trails are not encrypted: anyone who has {request.out} can see them")
     elif exported and not request.is_playable:
         console.say("The auditor cannot watch the recordings. To allow that, export them with --playable.")
+    if release is not None:
+        console.say(VERIFIER_ADVICE.format("them", release))
     if signers := {outcome.entry.fingerprint: outcome.entry.workstation for outcome in exported}:
         console.say("Read each signer's fingerprint to the auditor by phone:")
         console.say(*(f"  {digits}  {name}" for digits, name in signers.items()))
@@ -134,6 +146,7 @@ def _print_result(request: ExportRequest, outcomes: list[BatchOutcome], console:
         {
             "out": request.out,
             "bytes": total,
+            "oldest_verifier": release,
             "sessions": [*map(_to_json, outcomes)],
             "failed": [outcome.entry.session for outcome in outcomes if outcome.problem],
         }

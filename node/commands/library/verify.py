@@ -32,7 +32,7 @@ from node.sessions.export.verification import VerificationResult
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sharing.policies.policy import describe_policy
 from node.text.console import Console, clock, format_count, format_time, shell_word, size
-from pipeline.proofs.bundle import CHUNK_MISSING
+from pipeline.proofs.bundle import CHUNK_MISSING, NEWER_FORMAT
 from pipeline.proofs.extent import joined_gaps, recorded_ms, waited_ms
 from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 from pipeline.proofs.packaging import EMPTY_PAGE
@@ -149,6 +149,8 @@ def _print_file_verdict(request: VerifyRequest, result: VerifyResult, packaging:
     elif packaging.problem is not None:
         console.say(f"NOT CHECKED: {packaging.file} cannot be unpacked: {packaging.problem}.")
         console.say("  This is a problem of the packaging. It says nothing about the recording.")
+    elif any(fault.reason == NEWER_FORMAT for fault in result.faults):
+        console.say(f"NOT CHECKED: {packaging.file}: {NEWER_FORMAT}.")
     elif packaging.is_excerpt and not request.excerpt:
         console.say(f"NOT ACCEPTED: Excerpt. {packaging.file} holds only a part of a recording, and was not checked.")
         console.say("  If you expect an excerpt, add --excerpt.")
@@ -292,6 +294,8 @@ def _print_verdict(request: VerifyRequest, result: VerifyResult, console: Consol
         names = [recipient.key.hex() for recipient in verdict.handover.recipients if recipient.key]
         who = f"by the owner of {' or '.join(names)}" if names else "with the passphrase that was chosen for it"
         console.say(f"  can be played {who}")
+    if verdict.forwarded_by is not None:
+        console.say(f"  forwarded by {verdict.forwarded_by.hex()}, and not by the signer")
     _print_anchors(checks.anchored, console)
     _print_timestamps(checks.timestamps, console)
     _print_times(checks.times, console)

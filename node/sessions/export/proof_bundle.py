@@ -11,7 +11,7 @@ from node.exits import CheckFailedError, reason
 from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchored_level, anchoring_network, first_voters
 from node.sessions.records import SessionRecords
-from pipeline.proofs.archive import VERSION_NAME, chunk_name, end, header, layout, padding
+from pipeline.proofs.archive import FORWARDED, VERSION_NAME, chunk_name, end, header, layout, padding
 from pipeline.proofs.bundle import Fault, verify, with_deletion
 from pipeline.proofs.manifest import Chunk, render
 from pipeline.sealing.restore import Repair
@@ -52,6 +52,16 @@ def record_faults(
     return level, faults
 
 
+def deletion_in_proof(kept: SessionRecords, deletion: bytes | None) -> bytes | None:
+    """Return the deletion that a session's proof contains, given the one in the library.
+
+    A verifier accepts only the recorder's, which does not count while this library has its own copy.
+    """
+    if deletion is None or kept.received is None:
+        return deletion
+    return kept.received.source_deletion or None
+
+
 def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None) -> bytes:
     """Read a chunk and check its hash, with one attempt to repair it. Raises CheckFailedError, UnavailableError."""
     try:
@@ -74,7 +84,7 @@ def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None
 def bundle(
     kept: SessionRecords, added: Mapping[str, bytes], chunks: ChunkSource | None, repair: Repair | None = None
 ) -> Iterator[bytes]:
-    """Yield a bundle: the session's records, the `added` files (archive.ADDED), and the chunks if a source is given.
+    """Yield a bundle: the session's records, the `added` optional files, and the chunks if a source is given.
 
     Raises the errors of `intact_chunk`.
     """
@@ -82,7 +92,7 @@ def bundle(
     manifest = kept.manifest
     assert manifest is not None
     records = {
-        VERSION_NAME: layout(list(added)),
+        VERSION_NAME: layout([name for name in added if name != FORWARDED]),
         "opening.cbor": evidence.opening,
         "heads.cbor": evidence.heads,
         "listing.cbor": evidence.listing,

@@ -142,6 +142,7 @@ class VerificationResult:
             "with_chunks": verdict.with_chunks,
             "deletion": None if verdict.deletion is None else deletion_to_json(verdict.deletion),
             "playable": verdict.handover is not None,
+            "forwarded_by": verdict.forwarded_by,
             **self.anchored.to_json(),
             "timestamps": [stamp.to_json() for stamp in self.timestamps.checked],
             "times": self.times.to_json(),

@@ -20,7 +20,7 @@ from node.sessions.keys.key_export import check_export, export
 from node.sessions.keys.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
 from node.sessions.received.rows import RECEIVED, read_received
-from node.sessions.received.secret import received_secret
+from node.sessions.received.secret import exportable_secret, received_secret
 from node.sessions.records import SessionRecords, load_one
 from node.store import Store
 from node.wallet.handover import passphrase_handover
@@ -73,7 +73,7 @@ class KeyApi:
 
         def signed() -> bytes:
             refuse_vault_passphrase(opened.home, phrase)
-            return passphrase_handover(opened.secrets, kept.opening, phrase)
+            return passphrase_handover(opened.secrets, kept.opening, phrase, exportable_secret(opened.secrets, kept))
 
         return {"handover": (await trio.to_thread.run_sync(signed, limiter=VAULT_LIMITER)).hex()}
 

@@ -15,6 +15,15 @@ def secret_of(secrets: Secrets, kept: SessionRecords) -> bytes:
     return received_secret(secrets, opening.session, kept.received)
 
 
+def exportable_secret(secrets: Secrets, kept: SessionRecords) -> bytes:
+    """Return the secret of a session that this node recorded or received. Raises CommandError for any other."""
+    from node.wallet.handover import own_session_secret
+
+    if kept.received is None:
+        return own_session_secret(secrets, kept.opening)
+    return received_secret(secrets, kept.opening.session, kept.received)
+
+
 def received_secret(secrets: Secrets, session: SessionId, received: SessionOrigin) -> bytes:
     """Return the secret of a received session. Raises CheckFailedError for the keys of another node."""
     from node.wallet.handover import open_with_identity  # most libraries have no such session

@@ -11,6 +11,7 @@ from fastapi.responses import Response
 from consensus.ids import SessionId
 from node.control.client import ask as ask_daemon
 from node.exits import UsageError
+from node.files.zip_stream import SizedParts
 from node.home.data_directory import Home
 from node.proofs.bundles import PreparedBundle, prepare_bundle
 from node.proofs.excerpt_export import build_excerpt, in_pieces
@@ -22,6 +23,7 @@ from node.proofs.free_text import free_text_in
 from node.sessions.calls import BOOKMARKS, SessionArguments
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.export.file_names import export_name
+from node.sessions.export.proof_bundle import deletion_in_proof
 from node.sessions.export.proof_page import fits_in_page, stream_page_with, zip_with_page
 from node.sessions.keys.key_calls import HAND_OVER, HandOverArguments
 from node.sessions.local import LocalSessions
@@ -51,7 +53,6 @@ from node.web.session_pages.descriptions import SessionTitle
 from node.web.streaming import StreamedBody
 from node.web.workstation_limit import SESSIONS_IN_PATH
 from pipeline.excerpts.content import Excerpt
-from pipeline.exhibits.names import LATEST_VERSION
 from pipeline.proofs.fingerprint import fingerprint
 from pipeline.proofs.remarks import Remarks
 
@@ -82,7 +83,9 @@ def _page_values(home: Home, chosen: ChosenSessions) -> dict[str, object]:
             item.text
             for each in records
             if each.manifest is not None
-            for item in free_text_in(each.opening, each.manifest, reader.get(DELETIONS, (each.opening.session,)))
+            for item in free_text_in(
+                each.opening, each.manifest, deletion_in_proof(each, reader.get(DELETIONS, (each.opening.session,)))
+            )
         ]
     warned = [(title, bundle_warnings(home, title.session)) for title in here]
     tokens = LocalSessions.of(home).timestamps
@@ -112,7 +115,7 @@ async def export_playable_file(request: Request, ask: DaemonClientDep, chosen: C
     build = partial(_exhibit_file, request) if sent["exhibit"] else _playable_file
 
     def playable(home: Home, title: SessionTitle) -> _File:
-        if (selection := required_selection(home, title.session)) is not None:
+        if (selection := required_selection(home, title.session, _exhibit_version(request))) is not None:
             return _excerpt_file(home, request, title, phrase, selection)
         return build(home, title, phrase, bool(sent["remarks"]))
 
@@ -148,11 +151,12 @@ def _exhibit_file(request: Request, home: Home, title: SessionTitle, phrase: str
     handover = _handover(home, title, phrase)
     prepared = prepare_bundle(home, title.session, with_chunks=True)
     secret = session_secret(home, prepared.session)
-    return exhibit_file(request, _stem(title, with_title=with_title), prepared, secret, prepared.parts(handover))
+    proof = SizedParts(prepared.parts(handover), prepared.size(handover))
+    return exhibit_file(request, _stem(title, with_title=with_title), prepared, secret, proof)
 
 
 def _excerpt_file(home: Home, request: Request, title: SessionTitle, phrase: str, selection: ExcerptSelection) -> _File:
-    """Return the file or the exhibit of a session that can be exported only as an excerpt."""
+    """Return the exhibit of a session that the chosen version can hold only as an excerpt."""
     refuse_vault_passphrase(home, phrase.encode())
     prepared = prepare_bundle(home, title.session)
     assert prepared.records.manifest is not None
@@ -160,14 +164,12 @@ def _excerpt_file(home: Home, request: Request, title: SessionTitle, phrase: str
     plan = plan_excerpt(recording, prepared.records.manifest, selection)
     if plan.limits:
         raise UsageError(
-            f"an export of this session has limits ({' '.join(LIMIT_TEXTS[limit] for limit in plan.limits)}): "
-            "mark an excerpt in the player, whose preview lets you accept them"
+            f"this format has limits for this session ({' '.join(LIMIT_TEXTS[limit] for limit in plan.limits)}): "
+            "export it in the current format, which has the whole recording"
         )
     excerpt = build_excerpt(prepared, recording, plan, phrase=phrase.encode(), directory=home.path)
     stem = _stem(title, with_title=bool(request.state.fields["remarks"]))
-    if request.state.fields["exhibit"]:
-        return exhibit_file(request, stem, prepared, plan.content, in_pieces(excerpt))
-    return auditor_file(stem, in_pieces(excerpt), len(excerpt))
+    return exhibit_file(request, stem, prepared, plan.content, in_pieces(excerpt))
 
 
 def _handover(home: Home, title: SessionTitle, phrase: str) -> bytes:
@@ -176,19 +178,25 @@ def _handover(home: Home, title: SessionTitle, phrase: str) -> bytes:
 
 
 def exhibit_file(
-    request: Request, stem: str, prepared: PreparedBundle, source: bytes | Excerpt, proof: Iterable[bytes]
+    request: Request, stem: str, prepared: PreparedBundle, source: bytes | Excerpt, proof: SizedParts
 ) -> _File:
     """Return the ZIP file of the exhibit that a form asks for. Blocks, and raises the errors of `prepare_exhibit`."""
     kind = localizer_of(request).gettext("Exhibit")
-    version = 1 if request.state.fields["old_exhibit"] else LATEST_VERSION
-    return _File(f"{stem} {kind}.zip", stream_exhibit(prepare_exhibit(prepared, source, version=version), proof))
+    exhibit = prepare_exhibit(prepared, source, version=_exhibit_version(request))
+    return _File(f"{stem} {kind}.zip", stream_exhibit(exhibit, proof))
+
+
+def _exhibit_version(request: Request) -> int | None:
+    """Return the version that a form chooses for its exhibit, or None for the default."""
+    fields = request.state.fields
+    return 1 if fields["exhibit"] and fields["old_exhibit"] else None
 
 
 def auditor_file(stem: str, parts: Iterable[bytes], size: int, remarks: Remarks | None = None) -> _File:
     """Return the page with a bundle in it or, if the bundle is too large to embed, a ZIP file with both."""
     if fits_in_page(size):
         return _File(f"{stem}.html", stream_page_with(parts, remarks))
-    return _File(f"{stem}.zip", zip_with_page(stem, parts, remarks))
+    return _File(f"{stem}.zip", SizedParts(zip_with_page(stem, SizedParts(parts, size), remarks), size))
 
 
 @router.get("/sessions/{wanted}/export/proof", dependencies=[logs("export proof page")])
@@ -218,7 +226,7 @@ async def export_video(request: Request, chosen: Chosen) -> Response:
 
     def video_file(_home: Home, title: SessionTitle) -> _File:
         movie = recordings.open(title.session).movie()
-        return _File(f"{_stem(title, with_title=True)}.mp4", movie.read(0, movie.size))
+        return _File(f"{_stem(title, with_title=True)}.mp4", SizedParts(movie.read(0, movie.size), movie.size))
 
     return await download_batch(request, chosen, video_file, Scope.WATCH, with_titles=True)
 

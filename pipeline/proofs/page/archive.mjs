@@ -7,6 +7,9 @@ export const VERSION_READ = 200
 export const RECORDS = ["opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "manifest.cbor", "manifest.json"]
 export const OPTIONAL_FILES = ["anchors.cbor", "deletion.cbor", "handover.cbor", "timestamps.cbor"]
 export const [ANCHORS, DELETION, HANDOVER] = OPTIONAL_FILES
+/** A forwarded handover. pipeline/proofs/archive.py explains its name and its mode. */
+export const FORWARDED = "handover-for-lucid-0.8.0.cbor"
+const LATEST_LAYOUT = 4
 export const STREAMS = ["video", "audit", "sound"]
 export const [VIDEO, AUDIT, SOUND] = STREAMS.keys()
 
@@ -42,12 +45,16 @@ export function excerptFiles(version) {
   return added.includes(HANDOVER) && text === linesOf(4, ...added) ? added : null
 }
 
+/** Returns whether a version file starts with the number of a layout that a later release has introduced. */
+export const isNewerLayout = (version) => Number(/^([1-9][0-9]*)\n/.exec(textOf(version))?.[1]) > LATEST_LAYOUT
+
 /** Returns the header of a file, whose name is given as bytes. */
 export function header(name, size) {
   const block = new Uint8Array(BLOCK)
   const put = (at, text) => block.set(Uint8Array.from(text, (letter) => letter.charCodeAt(0)), at)
   block.set(name)
-  put(100, `0000644\0${"0000000\0".repeat(2)}${size.toString(8).padStart(11, "0")}\0${"0".repeat(11)}\0        0`)
+  const mode = textOf(name) === FORWARDED ? "0000600" : "0000644"
+  put(100, `${mode}\0${"0000000\0".repeat(2)}${size.toString(8).padStart(11, "0")}\0${"0".repeat(11)}\0        0`)
   put(257, "ustar\x0000")
   put(329, "0000000\0".repeat(2))
   put(148, `${block.reduce((sum, byte) => sum + byte, 0).toString(8).padStart(6, "0")}\0 `)

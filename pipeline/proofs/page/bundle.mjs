@@ -1,7 +1,7 @@
 // Implements "Verify a bundle" in docs/internals/formats.md. The messages must equal those of pipeline/proofs/bundle.py.
 import { keccak_256 } from "@noble/hashes/sha3.js"
 import { anchored } from "./anchors.mjs"
-import { AUDIT, bytesOf, entries, excerptFiles, optionalFiles, pythonRepr, RECORDS, STREAMS, VERSION_NAME, VERSION_READ } from "./archive.mjs"
+import { AUDIT, bytesOf, entries, excerptFiles, FORWARDED, HANDOVER, isNewerLayout, optionalFiles, pythonRepr, RECORDS, STREAMS, VERSION_NAME, VERSION_READ } from "./archive.mjs"
 import { bigEndian, decode, encode, exact, hex, join, MalformedError, same } from "./cbor.mjs"
 import { isLinkGuestNote, linkParticipants, unprovenByLink } from "./link_guests.mjs"
 import { describePolicy } from "./policy.mjs"
@@ -22,6 +22,7 @@ const SEGMENT = 16_384
 
 export const NO_SIGNER = "who the signer is, unless you compare the signer's key with one that you trust"
 export const ONLY_RECORDS = "that the recording still exists: this bundle contains only its signed records"
+const NEWER_FORMAT = "it has a newer format than this verifier knows: use a newer version of Lucid"
 const NO_TIME = "when it was recorded: the times are not confirmed by an anchor or a witness"
 const NOT_PROVEN = [
   "that the recording shows what was really on the screen",
@@ -92,6 +93,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
     return new Uint8Array()
   }
   const version = (await readRecord(VERSION_NAME)).subarray(0, VERSION_READ)
+  if (isNewerLayout(version)) return { ...unreadVerdict([{ part: "packaging", reason: NEWER_FORMAT, chunk: null }]), isNewer: true }
   if (excerptFiles(version)) return unreadVerdict([{ part: "bundle", reason: "this is an excerpt, not a whole recording", chunk: null }, ...findings.faults])
   const added = optionalFiles(version)
   if (added === null) {
@@ -99,6 +101,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
     findings.add("bundle", `this is not a readable proof bundle: lucid-bundle is ${unknown}`)
     return { ...unreadVerdict(findings.faults), isNotBundle: true }
   }
+  if (found.has(FORWARDED) && !added.includes(HANDOVER)) added.push(FORWARDED)
   for (const name of [...RECORDS, ...added]) if (!found.has(name)) findings.add("bundle", `${name} is missing from the bundle`)
   const parts = await Promise.all(RECORDS.map(readRecord))
   const withChunks = [...found.keys()].some((name) => name.startsWith("chunks/"))
@@ -113,6 +116,7 @@ export async function verifyBundle(archive, networkSpec = null, progress = async
   const { opening, manifest } = verdict
   if (more["deletion.cbor"] && opening && manifest) verdict.deletion = later.parsed("deletion", () => deletionOf(more["deletion.cbor"], verdict))
   if (more["handover.cbor"] && opening) verdict.handover = findings.parsed("handover.cbor", () => handoverOf(more["handover.cbor"], opening))
+  if (more[FORWARDED] && opening) Object.assign(verdict, findings.parsed("forwarded handover", () => forwardedOf(more[FORWARDED], opening)))
   verdict.faults = [...findings.faults, ...verdict.faults, ...later.faults]
   if (acceptsLoss && verdict.faults.every(({ reason }) => UNREADABLE_JOURNAL.test(reason))) verdict.losses = verdict.faults.splice(0)
   verdict.anchors = more["anchors.cbor"] ?? null
@@ -356,12 +360,22 @@ function handoverOf(data, opening) {
   const signed = unpack("Signed", data)
   if (!signedBy(opening.identity, signed.signature, "handover", opening.network, signed.body))
     throw new MalformedError("its signature does not match the session's identity")
-  const handover = unpack("Handover", signed.body)
+  return checkedHandover(unpack("Handover", signed.body), opening)
+}
+
+function forwardedOf(data, opening) {
+  const signed = unpack("Signed", data)
+  const { by, handover } = unpack("ForwardedHandover", signed.body)
+  if (!signedBy(by, signed.signature, "forwarding", opening.network, signed.body)) throw new MalformedError("its signature does not match the key that it names")
+  return { handover: checkedHandover(handover, opening), forwardedBy: hex(by) }
+}
+
+function checkedHandover(handover, opening) {
   if (!same(handover.session, opening.session) || !handover.recipients.length) throw new MalformedError("it belongs to another session or has no recipients")
   return handover
 }
 
-function conclusions({ faults, opening, manifest, policy, deletion, withChunks, timestamps = [], anchored: { chain } }) {
+function conclusions({ faults, opening, manifest, policy, deletion, forwardedBy, withChunks, timestamps = [], anchored: { chain } }) {
   const proven = []
   const byLink = manifest ? linkParticipants(manifest) : []
   if (!faults.length) {
@@ -376,6 +390,7 @@ function conclusions({ faults, opening, manifest, policy, deletion, withChunks, 
   if (deletion) notProven.push("what was recorded: the recording was deleted")
   else if (!withChunks) notProven.push(ONLY_RECORDS)
   if (!deletion && opening && !isZero(opening.policy) && !policy) notProven.push("what its policy allowed: the recorder crashed before the policy was added to the manifest")
+  if (!deletion && forwardedBy) notProven.push(`that the signer agreed to pass the recording on: the holder of key ${forwardedBy} made this file playable`)
   notProven.push(...byLink.map(unprovenByLink))
   if (!deletion && manifest?.participants.length) notProven.push("who used a guest's key, and whether that person read the notice or looked at the screen")
   const stamped = timestampConclusions(timestamps)
@@ -384,7 +399,7 @@ function conclusions({ faults, opening, manifest, policy, deletion, withChunks, 
 }
 
 /** Converts a verdict to the fields that `lucid-node verify --json` prints. */
-export function verdictToJson({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, timestamps = [], times = NO_TIMES, members = [], anchored: { level, why, chain }, proven, notProven }) {
+export function verdictToJson({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, forwardedBy, timestamps = [], times = NO_TIMES, members = [], anchored: { level, why, chain }, proven, notProven }) {
   return {
     valid: !faults.length,
     session: opening ? hex(opening.session) : null,
@@ -405,6 +420,7 @@ export function verdictToJson({ faults, opening, manifest, chunks, withChunks, b
     policy: policy ? describePolicy(policy) : null,
     deletion: deletion ? { at: deletion.at, by: hex(deletion.by), cause: ["owner", "retention"][deletion.cause], reason: deletion.reason, chunks: deletion.chunks, bytes: deletion.size } : null,
     playable: Boolean(handover),
+    forwarded_by: forwardedBy ?? null,
     anchored: level,
     anchored_why: why,
     anchored_late: chain?.isLate ?? false,

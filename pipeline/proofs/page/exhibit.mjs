@@ -6,7 +6,7 @@ import { bigEndian, hex, join, number, same, unhex } from "./cbor.mjs"
 import { lettersOf } from "./repacked.mjs"
 import { contentAt, Cursor, FormatError } from "./track.mjs"
 
-export const LATEST_VERSION = 2
+export const LATEST_VERSION = 3
 const PARTS_MAX = 20
 const REQUIRED = ["lucid-exhibit", "video.mp4", "trail.txt", "trail.jsonl", "proof.tar", "facts.html", "SHA256SUMS"]
 const PART = /^parts\/video-(0[1-9]|1[0-9]|20)\.mp4$/

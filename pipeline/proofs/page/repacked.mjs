@@ -1,9 +1,9 @@
 // Reads any tar archive, and restores the encoding of a bundle that was repacked. The rules are those of
 // pipeline/proofs/repacked.py.
-import { BLOCK, bytesOf, entries, header, OPTIONAL_FILES, RECORDS, STREAMS, VERSION_NAME } from "./archive.mjs"
+import { BLOCK, bytesOf, entries, FORWARDED, header, OPTIONAL_FILES, RECORDS, STREAMS, VERSION_NAME } from "./archive.mjs"
 import { MalformedError } from "./cbor.mjs"
 
-const NAMED = [VERSION_NAME, ...RECORDS, ...OPTIONAL_FILES]
+const NAMED = [VERSION_NAME, ...RECORDS, ...OPTIONAL_FILES, FORWARDED]
 const CHUNK = /^chunks\/(video|audit|sound)-[0-9]{8}\.sealed$/
 const LITTER = /(^|\/)(__MACOSX\/|\._[^/]*$|(\.DS_Store|Thumbs\.db|desktop\.ini)$)/
 const EXTENDED_HEADER_BYTES_MAX = 2 ** 20

@@ -227,7 +227,8 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
     const { problem, detail } = file.failure
     return brief("open", "notChecked", paragraph(plainText(label("packaging")[problem](detail))), paragraph(label("packagingOnly")), paragraph(file.name, "dim"))
   }
-  if (file.exhibit?.version > LATEST_VERSION) return brief("open", "notChecked", paragraph(label("newerExhibit", file.exhibit.version)), paragraph(file.name, "dim"))
+  if (file.exhibit?.version > LATEST_VERSION) return brief("open", "newerFormat", paragraph(label("newerExhibit", file.exhibit.version)), paragraph(file.name, "dim"))
+  if (verdict.isNewer) return brief("open", "newerFormat", paragraph(label("newerBundle")), paragraph(file.name, "dim"))
   if (verdict.isNotBundle) return brief("open", "noProof", paragraph(label("notBundle")), ...source(file))
   if (!found.valid) return brief("bad", "damaged", ...whyNotValid(verdict, found), ...source(file), ...faultList(found.faults))
   if (failure) return brief("bad", "damaged", paragraph(failure), ...source(file))
@@ -248,6 +249,7 @@ export function bundleReport(file, verdict, { expected, hasNetwork, excerpt, tra
   const summary = [...(loss ? [loss] : []), ...timeNotices, ...explanation, ...(verdict.anchored.untrusted ? [label("timesUnverified")] : [])]
   const changes = [["good", label(verdict.withChunks ? "unchanged" : "recordsUnchanged")], ...(loss || hasOnlyWaited(verdict) || gapSummary(verdict.manifest) ? [] : [["good", label("noGaps")]])]
   if (tailsMatch) changes.push(["good", label("tailsMatch")])
+  if (verdict.forwardedBy && verdict.withChunks) changes.push(["plain", label("forwarded")])
   if (isExcerpt) changes.push(...excerptItems(excerpt))
   const caveat = loss ? "lostData" : !file.isInExhibit && !isExcerpt && !verdict.withChunks && "withoutRecording"
   const isOpen = file.isInExhibit || verdict.anchored.untrusted || found.times.ends_before || (isExcerpt && (!excerpt || excerpt.weaknesses.length > 0))

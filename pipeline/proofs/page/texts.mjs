@@ -94,6 +94,9 @@ const LABELS = {
     exhibitProse: "This page does not compare trail.txt, facts.html, SHA256SUMS and the folder timestamps. Read the facts and the events here, where they come from the proof, or check all files with lucid-node verify.",
     exhibitChanged: "The exhibit's files are not those of its proof. Do not rely on them. Ask the sender for the original.",
     exhibitProblems: { differs: "it was changed or swapped", missing: "it is missing", foreign: "it does not belong to the exhibit" },
+    newerFormat: "Not checked: the file has a newer format",
+    newerBundle: "This page does not know the format of this proof bundle. Use the page of a newer version of Lucid.",
+    forwarded: "Another computer than the signer's, such as an archive, exported this file. It cannot change or leave out any part of the recording without this check failing.",
     newerExhibit: (version) => `This is an exhibit of version ${version}, which this page does not know. Use the page of a newer version of Lucid.`,
     comparingVideo: (percent) => `Comparing the exhibit's video with the proof: ${percent} %`,
     waited: (length) => `The session first waited ${length} for its first guest, and captured nothing in that time.`,
@@ -338,6 +341,9 @@ const LABELS = {
     exhibitProse: "Diese Seite vergleicht trail.txt, facts.html, SHA256SUMS und den Ordner timestamps nicht. Lesen Sie die Fakten und Ereignisse hier, wo sie aus der Nachweisdatei stammen, oder prüfen Sie alle Dateien mit lucid-node verify.",
     exhibitChanged: "Die Dateien des Beweisstücks entsprechen nicht seiner Nachweisdatei. Verlassen Sie sich nicht auf sie. Bitten Sie den Absender um das Original.",
     exhibitProblems: { differs: "wurde verändert oder ausgetauscht", missing: "fehlt", foreign: "gehört nicht zum Beweisstück" },
+    newerFormat: "Nicht geprüft: Die Datei hat ein neueres Format",
+    newerBundle: "Diese Seite kennt das Format dieser Nachweisdatei nicht. Verwenden Sie die Seite einer neueren Version von Lucid.",
+    forwarded: "Diese Datei wurde nicht vom Computer des Unterzeichners exportiert, sondern etwa von einem Archiv. Es kann keinen Teil der Aufzeichnung ändern oder weglassen, ohne dass diese Prüfung fehlschlägt.",
     newerExhibit: (version) => `Dies ist ein Beweisstück der Version ${version}, die diese Seite nicht kennt. Verwenden Sie die Seite einer neueren Version von Lucid.`,
     comparingVideo: (percent) => `Das Video des Beweisstücks wird mit der Nachweisdatei verglichen: ${percent} %`,
     waited: (length) => `Die Sitzung hat zunächst ${length} auf den ersten Gast gewartet und in dieser Zeit nichts aufgezeichnet.`,
@@ -638,6 +644,9 @@ const STATEMENTS = {
   },
   "what its policy allowed: the recorder crashed before the policy was added to the manifest": {
     de: "was die Richtlinie erlaubte: Das Aufzeichnungsprogramm stürzte ab, bevor sie in das Abschlussprotokoll aufgenommen wurde",
+  },
+  "that the signer agreed to pass the recording on: the holder of key # made this file playable": {
+    de: "dass der Unterzeichner der Weitergabe zugestimmt hat: Der Inhaber des Schlüssels # hat diese Datei abspielbar gemacht",
   },
   "what was recorded: the recording was deleted": {
     de: "was aufgezeichnet wurde: Die Aufzeichnung wurde gelöscht",

@@ -186,3 +186,13 @@ def opened(made: Made) -> Recording:
     heads = [sign(head, made.terms.ephemeral, made.opening.network) for head in made.heads]
     manifest = made.manifest
     return Recording(made.opening, manifest.gaps, manifest.ended, made.chunks, heads, made.read, made.terms.secret)
+
+
+def record_crashed(home: Home, seconds: int = 40) -> Made:
+    """Store a session whose recorder died, so that no head covers its last seconds."""
+    made = record_desktop(seconds=seconds, home=home, key_s=10, is_stored=False)
+    heads = [head for head in made.heads if not head.leaves]
+    ending = {"ended": made.manifest.ended, "complete": False, "closer": Closer.IDENTITY, "reason": "it died"}
+    made = retold(made, heads=heads, **ending)
+    trio.run(_store, home, made)
+    return made

@@ -97,8 +97,8 @@ def test_sessions_without_a_guest_and_versions_of_exhibits(home, typed):
     record_desktop(home=api.Home(home), **visit() | {"seconds": 5, "guest": None, "events": [event(0, "start")]})
     assert "no guest was admitted" in typed(*EXPORT, "--from-admission", "--out", "a.zip")[1]["error"]
     assert "add --exhibit" in typed("export", "last", "--exhibit-version", "1", "--out", "a.zip")[1]["error"]
-    with pytest.raises(UsageError, match="exhibit_version must be 1 or 2"):
-        api.export(api.Home(home), api.ExportRequest("last", "a.zip", exhibit=True, exhibit_version=3))
+    with pytest.raises(UsageError, match="exhibit_version must be 1, 2 or 3"):
+        api.export(api.Home(home), api.ExportRequest("last", "a.zip", exhibit=True, exhibit_version=4))
     assert not Path("a.zip").exists()
     for name, options in (("1.zip", ("--exhibit-version", "1")), ("2.zip", ())):
         assert "before_guest_ms" not in typed(*EXPORT, *options, "--out", name)[1]

@@ -31,7 +31,7 @@ from pipeline.video import boxes
 from tests.node.proofs.long_recordings import _store, markers, opened, record_damaged, record_desktop
 from tests.pipeline.excerpts import HEADERS
 from tests.pipeline.sessions import STARTED, retold, seal, terms
-from tests.vectors.make_exhibit import DIRECTORY, DIRECTORY_V2
+from tests.vectors.make_exhibit import DIRECTORY, DIRECTORY_V2, DIRECTORY_V3
 
 pytestmark = pytest.mark.component
 SESSION, EXCERPT, PHRASE = DIRECTORY / "session.zip", DIRECTORY / "excerpt.zip", str(DIRECTORY / "passphrase")
@@ -90,8 +90,10 @@ def frames(name):
         (EXCERPT, "6b3acad65b9f35a29bae1884a9f9aec71ac24981808d874ba61a493c478f28f9"),
         (SESSION_V2, "87147e84771801751ab2dd49a33d80b6bd7e703ad2b0fb102afc31ff87648ebc"),
         (EXCERPT_V2, "654c91783bd32ce97393b652f34e32fa2514073c44a6a851b59c500f676b38b8"),
+        (DIRECTORY_V3 / "session.zip", "87147e84771801751ab2dd49a33d80b6bd7e703ad2b0fb102afc31ff87648ebc"),
+        (DIRECTORY_V3 / "excerpt.zip", "654c91783bd32ce97393b652f34e32fa2514073c44a6a851b59c500f676b38b8"),
     ],
-    ids=["session", "excerpt", "session-v2", "excerpt-v2"],
+    ids=["session", "excerpt", "session-v2", "excerpt-v2", "session-v3", "excerpt-v3"],
 )
 def test_golden_exhibits_follow_from_their_proofs(vector, digest):
     result = verified(vector)
@@ -195,7 +197,7 @@ def test_what_was_not_compared_gets_no_verdict(capsys):
         ((EXCERPT, "--excerpt"), "NOT CHECKED: the video, the trail and the page of facts in"),
         ((EXCERPT, *key), "NOT ACCEPTED: Excerpt."),
         ((damaged, *key), "NOT CHECKED: damaged.zip cannot be unpacked"),
-        ((zipped(files | {"lucid-exhibit": b"3\n"}), *key), "NOT CHECKED: changed.zip cannot be unpacked: it is an ex"),
+        ((zipped(files | {"lucid-exhibit": b"4\n"}), *key), "NOT CHECKED: changed.zip cannot be unpacked: it is an ex"),
     ):
         assert main(["--home", "none", "verify", *map(str, words)]) == 1
         printed = capsys.readouterr().out
