@@ -17,6 +17,8 @@ from pipeline.proofs.archive import VERSION_NAME
 from pipeline.proofs.delivery import STATEMENT_TAG
 from pipeline.proofs.html_page import has_script, is_mail
 from pipeline.proofs.packaging import EMPTY_PAGE, Unpacked, name_beside, unpack_bundle
+from pipeline.proofs.released_pages import PageCheck, check_page
+from pipeline.proofs.repacked import PackagingCause
 from pipeline.proofs.visit import is_visit_file
 
 OWN_LOG: Final = "log"
@@ -74,14 +76,27 @@ def open_bundle_file(name: str) -> Iterator[tuple[str, Unpacked]]:
             bundle = _unpack(name, stack.enter_context(map_input(name)))
             file = replace(bundle, pages=file.pages + bundle.pages)
         if file.problem is None and not starts_as_bundle(file):
-            file = replace(file, data=memoryview(b""), problem=_why_no_bundle(name, file.data))
+            problem, cause = _why_no_bundle(name, file.data)
+            file = replace(file, data=memoryview(b""), problem=problem, cause=cause)
         yield name, file
 
 
-def _why_no_bundle(name: str, content: memoryview) -> str:
+def _why_no_bundle(name: str, content: memoryview) -> tuple[str, PackagingCause]:
     if Path(name).name in {*REQUIRED_FILES} - {PROOF}:
-        return _PART_OF_EXHIBIT
-    return _MAIL if is_mail(content) else _NOT_A_BUNDLE
+        return _PART_OF_EXHIBIT, PackagingCause.NO_PROOF
+    return (_MAIL, PackagingCause.PACKED) if is_mail(content) else (_NOT_A_BUNDLE, PackagingCause.NO_PROOF)
+
+
+def check_pages(file: Unpacked) -> PageCheck | None:
+    """Return the verdict on the web page that came with a bundle. Of several, it is one that is not released."""
+    pages = [check_page(page.name, page.data) for page in file.pages]
+    return min(pages, key=lambda page: page.is_released, default=None)
+
+
+def check_not_special(name: str) -> None:
+    """Raise UnavailableError for a pipe or a device, in which a verifier cannot seek."""
+    if os.path.exists(name) and not (os.path.isfile(name) or os.path.isdir(name)):
+        raise UnavailableError(f"{name} is a pipe or a device: save the bundle to a file first")
 
 
 def _unpack(name: str, view: memoryview) -> Unpacked:

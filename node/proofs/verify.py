@@ -15,7 +15,15 @@ from node.home import data_directory
 from node.home.data_directory import Home
 from node.network_spec.membership import load
 from node.proofs.exhibit_input import names_exhibit
-from node.proofs.inputs import OWN_LOG, check_bundle_exists, has_statement, open_bundle_file, runs_in_browser
+from node.proofs.inputs import (
+    OWN_LOG,
+    check_bundle_exists,
+    check_not_special,
+    check_pages,
+    has_statement,
+    open_bundle_file,
+    runs_in_browser,
+)
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.export.coverage import ExcerptCoverage
 from node.sessions.export.verification import VerificationResult, verify_session_or_bundle
@@ -28,7 +36,7 @@ from pipeline.exhibits.names import PROOF, exhibit_directory
 from pipeline.proofs.bundle import NO_SIGNER, ONLY_EXCERPT, Fault, Verdict
 from pipeline.proofs.fingerprint import is_signer, parse_signer
 from pipeline.proofs.packaging import Unpacked
-from pipeline.proofs.released_pages import PageCheck, check_page
+from pipeline.proofs.released_pages import PageCheck
 from pipeline.proofs.visit import verify_visit
 from pipeline.proofs.visit_verdict import VisitVerdict
 
@@ -248,8 +256,7 @@ def verify(request: VerifyRequest, home: Home | None = None, *, progress: StageP
             if is_excerpt and request.excerpt:
                 checks = _verify_excerpt(file, request, home, check)
             packaging = Packaging(name, file.layers, file.problem, is_excerpt)
-            pages = [check_page(page.name, page.data) for page in file.pages]
-            checks = replace(checks, page=min(pages, key=lambda page: page.is_released, default=None))
+            checks = replace(checks, page=check_pages(file))
     else:
         check_session_name(request.name, home)
         with open_for_reading(home.records) as reader:
@@ -281,8 +288,7 @@ def check_session_name(name: str, home: Home) -> None:
     """Raise CommandError if a name that is not a regular file cannot be a session either."""
     if Path(name).is_dir():
         raise UsageError(f"{name} is a directory: name a session or a bundle file")
-    if Path(name).exists():
-        raise UnavailableError(f"{name} is a pipe or a device: save the bundle to a file first")
+    check_not_special(name)
     if "/" in name or "." in name:
         raise UnavailableError(f"{name} does not exist: name a bundle file or a local session")
     check_bundle_exists(name, home)

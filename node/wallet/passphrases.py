@@ -41,19 +41,31 @@ def pin(file: str, what: str) -> str:
     Only one spelling is returned, so the device sees a single attempt.
     """
     if file:
-        return _in_file(file, "PIN")[0].decode()
+        return _as_text(_in_file(file, "PIN")[0], f"the PIN in {file}")
     if sys.stdin.isatty():
-        return _prompt(f"PIN of {what}: ")[0].decode()
+        return _as_text(_prompt(f"PIN of {what}: ")[0], "the PIN")
     raise UsageError(f"{what} requires a PIN: put it in a file, and name that file as wallet.pin_file in config.toml")
 
 
-def read_other_passphrase(file: str | None, what: str, option: str) -> str:
+def other_passphrase(file: str | None, what: str, option: str) -> bytes:
     """Return a passphrase for something other than the vault, from a file or the terminal. Raises UsageError."""
     if file:
-        return _in_file(file)[0].decode()
+        return from_file(file)
     if sys.stdin.isatty():
-        return _prompt(f"Passphrase of {what}: ")[0].decode()
+        return _prompt(f"Passphrase of {what}: ")[0]
     raise UsageError(f"{what} requires a passphrase: put it in a file, and name that file with {option}")
+
+
+def read_other_passphrase(file: str | None, what: str, option: str) -> str:
+    """Return `other_passphrase` for a program that needs it as text. Raises UsageError."""
+    return _as_text(other_passphrase(file, what, option), f"the passphrase of {what}")
+
+
+def _as_text(phrase: bytes, what: str) -> str:
+    try:
+        return phrase.decode()
+    except UnicodeDecodeError:
+        raise UsageError(f"{what} is in an unknown encoding: give it in a file that is saved as UTF-8") from None
 
 
 def _in_file(name: str, what: str = "passphrase") -> list[bytes]:

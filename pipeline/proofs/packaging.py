@@ -18,6 +18,7 @@ from typing import Final
 
 from pipeline.proofs import html_page, repacked
 from pipeline.proofs.archive import VERSION_NAME, VERSION_READ, Entry, excerpt_files, header, optional_files
+from pipeline.proofs.repacked import PackagingCause
 from pipeline.proofs.zip_directory import ZipMember, zip_members
 
 LAYERS_MAX: Final = 4
@@ -47,6 +48,7 @@ SAVED_EMPTY: Final = (
     "it is a copy that a browser saved without the proof bundle, so the verdict in it is only old text: "
     "use the file that you first received, or ask the sender for it again"
 )
+_NESTED: Final = f"it is packed more than {LAYERS_MAX} times: unpack it yourself"
 _DISGUISED: Final = "it has the name and the code of a web page, but is no proof page: ask for the original file"
 
 
@@ -70,6 +72,8 @@ class Unpacked:
     """The web pages that were around the bundle or beside it in an archive."""
     others: tuple[str, ...] = ()
     """The paths of the archives' other files."""
+    cause: PackagingCause | None = None
+    """The kind of the `problem`."""
 
 
 def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
@@ -78,7 +82,7 @@ def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
     members = list[str]()
     pages = list[Entry]()
     others = list[Entry]()
-    data, problem = file, None
+    data, problem, cause = file, None, None
     most = min(SLACK_BYTES, RECORD_GROWTH_MAX * len(file)) + GROWTH_MAX * len(file)
     try:
         while True:
@@ -89,7 +93,7 @@ def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
             if kind is None or (inner := _unwrap(kind, data, most, others)) is None:
                 break
             _refuse_if("page" in layers, html_page.AMBIGUOUS)  # each release's page would unpack it by its own rules
-            _refuse_if(len(layers) == LAYERS_MAX, f"it is packed more than {LAYERS_MAX} times: unpack it yourself")
+            _refuse_if(len(layers) == LAYERS_MAX, _NESTED, PackagingCause.PACKED)
             layers.append(kind)
             if isinstance(inner, Entry):
                 members.append(inner.name)
@@ -97,14 +101,15 @@ def unpack_bundle(file: memoryview, name: str = "") -> Unpacked:
             else:
                 name, data = name.removesuffix(".gz") if kind == "gzip" else "", inner
     except repacked.PackagingError as error:
-        data, problem, members = memoryview(b""), str(error), []
+        data, problem, cause, members = memoryview(b""), str(error), error.cause, []
     pages += [other for other in others if html_page.is_page(other.data)]
-    return Unpacked(data, tuple(layers), problem, tuple(members), tuple(pages), tuple(other.name for other in others))
+    names = tuple(other.name for other in others)
+    return Unpacked(data, tuple(layers), problem, tuple(members), tuple(pages), names, cause)
 
 
-def _refuse_if(condition: bool, problem: str) -> None:
+def _refuse_if(condition: bool, problem: str, cause: PackagingCause = PackagingCause.DAMAGED) -> None:
     if condition:
-        raise repacked.PackagingError(problem)
+        raise repacked.PackagingError(problem, cause)
 
 
 def name_beside(page: memoryview) -> str:
@@ -141,7 +146,7 @@ def _unwrap(kind: str, data: memoryview, most: int, others: list[Entry]) -> memo
         case "page":
             return _from_page(data)
         case _:
-            raise repacked.PackagingError(f"it is packed with {kind}: unpack it first")
+            raise repacked.PackagingError(f"it is packed with {kind}: unpack it first", PackagingCause.PACKED)
 
 
 def _from_tar(data: memoryview, most: int, others: list[Entry]) -> memoryview | Entry | None:
@@ -189,10 +194,13 @@ def _only_bundle(files: Mapping[str, memoryview], others: list[Entry]) -> Entry:
     """Return the one file that may hold a bundle."""
     bundles = [Entry(name, data) for name, data in files.items() if _is_candidate(name.lower(), data)]
     if not bundles:
-        raise repacked.PackagingError("the archive contains no proof bundle: unpack it, and check its files one by one")
+        raise repacked.PackagingError(
+            "the archive contains no proof bundle: unpack it, and check its files one by one", PackagingCause.NO_PROOF
+        )
     if len(bundles) > 1:
         raise repacked.PackagingError(
-            "the archive contains several bundles or archives: unpack it, and check them one by one"
+            "the archive contains several bundles or archives: unpack it, and check them one by one",
+            PackagingCause.PACKED,
         )
     others += [Entry(name, data) for name, data in files.items() if name != bundles[0].name]
     return bundles[0]
@@ -204,7 +212,7 @@ def _from_page(page: memoryview) -> memoryview:
         # Earlier pages gave this link an address only if they held a bundle, and Chromium saves it.
         links = (token.attributes for token in html_page.tokens(html_page.page_text(page)))
         had_bundle = any(link.get(b"download") == b"proof.tar" and b"href" in link for link in links)
-        raise _EmptyPageError(SAVED_EMPTY if had_bundle else EMPTY_PAGE)
+        raise _EmptyPageError(SAVED_EMPTY if had_bundle else EMPTY_PAGE, PackagingCause.NO_PROOF)
     if len(text) % 4 or b"=" in text[:-2]:
         raise repacked.damaged("web page")
     try:

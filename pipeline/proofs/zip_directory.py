@@ -8,7 +8,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from pipeline.proofs.repacked import PackagingError, damaged
+from pipeline.proofs.repacked import PackagingCause, PackagingError, damaged
 
 _END: Final = struct.Struct("<10xHII2x")
 _END_64: Final = struct.Struct("<4s28xQQQ4s16x")
@@ -82,7 +82,7 @@ def _read_directory(directory: memoryview, data: memoryview) -> Iterator[ZipMemb
         name = bytes(directory[name_at:extra_at])
         _ensure(magic == b"PK\1\2" and at <= len(directory) and 0 not in name)
         if flags & _ENCRYPTED:
-            raise PackagingError("the ZIP file has a password: unpack it first")
+            raise PackagingError("the ZIP file has a password: unpack it first", PackagingCause.PACKED)
         size, packed, offset = _widen([size, packed, offset], directory[extra_at : extra_at + lengths[1]])
 
         magic, own_flags, own_method, own_crc, own_packed, own_size, *lengths = _LOCAL.unpack_from(data, offset)

@@ -1,6 +1,7 @@
 """Workstations with their own keys deliver to one archive, whose owner works only in the browser."""
 
 import shutil
+import zipfile
 
 import pytest
 import trio
@@ -10,6 +11,8 @@ from node.virtual_desktops.x_server import virtual_display
 from node.web.accounts import Accounts
 from pipeline.child import child
 from tests.browser import browser, downloaded
+from tests.node.proofs.long_recordings import record_crashed
+from tests.pipeline.packagings import zipped
 from tests.system.homes import Homes, poll_until, typed, typed_here, verified_as_final
 from tests.system.standalone_node import VAULT_PHRASE, daemon, signed_in, standalone, with_web_ui
 from tests.system.waiting import awaited
@@ -79,6 +82,7 @@ async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit
         await awaited("a picture", lambda: page.run("return document.querySelector('video')?.videoWidth > 0"))
         await page.show(f"{site}/sessions/{session}/hold")
         await page.send(f"/sessions/{session}", reason="case 17")
+        await awaited("the next page", lambda: page.run("return !location.pathname.endsWith('/hold')"))
         await page.says("on legal hold")
         await page.show(f"{site}/sessions/{session}/export")
         await page.press("[name=exhibit]")
@@ -92,13 +96,36 @@ async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit
         await page.send("/import", passphrase=PHRASE)
         await page.says("Imported. Compare this fingerprint")
         await page.says("recorded by bob")
+        await page.press('main a[href$="/export"]')
+        await page.send(await page.run("return location.pathname"), passphrase=PHRASE, again=PHRASE)
+        raw_data = await downloaded(tmp_path, "Lucid*.html")
         async with signed_in(office, "auditor") as client:
             assert (await client.post("/import", content=bytes(100_000))).status_code == 403
             del client.headers["x-csrf"]
             assert (await client.post("/import", content=bytes(100_000))).status_code == 413
-    request = api.VerifyRequest(exhibit, signer, ("signer",), excerpt=True, passphrase_file=str(tmp_path / "phrase"))
+    request = api.VerifyRequest(exhibit, signer, ("signer",), passphrase_file=str(tmp_path / "phrase"))
     result = api.verify(request, api.Home(tmp_path / "outsider"))
     assert (result.ok, bool(result.exhibit.video_sha256)) == (True, True)
+    request = api.VerifyRequest(raw_data, key_of(bob), ("signer",), with_keys=True, passphrase_file=playable[-1])
+    assert api.verify(request, api.Home(tmp_path / "outsider")).ok
+
+
+async def test_the_import_page_reports_a_changed_exhibit_and_names_the_cause_of_a_refusal(node_folder, tmp_path):
+    office, ann = standalone(node_folder, "office"), plain(node_folder, "ann")
+    await trio.to_thread.run_sync(lambda: record_crashed(ann, seconds=5))
+    await typed(ann.path, "export", "last", "--exhibit", "--to", key_of(office), "--out", str(tmp_path / "a.zip"))
+    with zipfile.ZipFile(tmp_path / "a.zip") as archive:
+        files = {name: archive.read(name) for name in archive.namelist()}
+    async with daemon(office, ""), signed_in(office, "operator") as client:
+
+        async def answer_to(file):
+            return (await client.post("/import", content=file, follow_redirects=True)).text
+
+        assert "Unpack it or save its attachment" in await answer_to(b"7z\xbc\xaf" + bytes(100))
+        assert "The exhibit was changed" in await answer_to(zipped((files | {"video.mp4": b"other"}).items()))
+        unchanged = await answer_to(zipped(files.items()))
+        assert "in the library already" in unchanged
+        assert "The exhibit was" not in unchanged
 
 
 async def test_anchors_follow_a_recording_and_are_in_the_exports_of_an_archive_without_a_network(node_folder):

@@ -33,7 +33,7 @@ from node.store.reading import has_store
 from node.text.console import format_time
 from pipeline import durable
 from pipeline.clock import wall_ms
-from pipeline.proofs.bundle import ONLY_EXCERPT, Verdict, find_chunk_fault, verify_bundle
+from pipeline.proofs.bundle import NEWER_FORMAT, ONLY_EXCERPT, Verdict, find_chunk_fault, verify_bundle
 from pipeline.proofs.handover_record import Recipient
 from pipeline.proofs.manifest import Chunk
 from pipeline.proofs.timestamps import SignedRecords, Subject, Timestamps
@@ -86,6 +86,8 @@ def verify_records(bundle: memoryview) -> Verdict:
     """Verify all of a bundle except the content of its chunks. Raises CheckFailedError."""
     verdict = verify_bundle(bundle, lambda _check, _chunks: ())
     for fault in verdict.faults:
+        if fault.reason == NEWER_FORMAT:
+            raise CheckFailedError(NEWER_FORMAT, ErrorId.IMPORT_NEWER)
         if fault.reason == ONLY_EXCERPT:
             raise CheckFailedError(
                 "it is an excerpt, and a library takes only whole recordings: watch it with `extract --excerpt`",

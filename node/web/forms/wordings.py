@@ -72,6 +72,15 @@ WORDINGS: Final[Mapping[str, tuple[str, str]]] = {
         "",
         _("This file has no whole recording that this computer can play. Ask for a playable export of the session."),
     ),
+    ErrorId.IMPORT_PACKED: (
+        "",
+        _("Lucid cannot open this archive or e-mail. Unpack it or save its attachment, and import each file in it."),
+    ),
+    ErrorId.IMPORT_NO_PROOF: (
+        "",
+        _("This file contains no proof. Choose the tar file that came with a page, or the ZIP file of an exhibit."),
+    ),
+    ErrorId.IMPORT_NEWER: ("", _("This file has a newer format, so it was not checked. Upgrade Lucid to import it.")),
     ErrorId.IMPORT_CONFLICT: (
         "",
         _("The library has a different version of this session, so nothing was imported. Keep the file as evidence."),

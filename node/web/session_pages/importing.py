@@ -10,10 +10,9 @@ from fastapi.responses import Response
 
 from node.exits import CheckFailedError, ErrorId, UnavailableError, explain_os_errors
 from node.home.data_directory import Home
-from node.proofs.importing import ImportRequest, import_bundle
+from node.proofs.importing import ImportRequest, ImportResult, import_bundle
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller
-from node.sessions.received.intake import Intake
 from node.store.chunks.files import RESERVE_BYTES
 from node.text.console import size
 from node.text.value_parsers import line
@@ -65,13 +64,15 @@ async def import_upload(request: Request, ask: DaemonClientDep) -> Response:
             raise CheckFailedError("it has a passphrase: enter it", ErrorId.PASSPHRASE_WRONG)
         return line(phrase).encode()
 
-    def run(home: Home, file: str) -> Intake:
+    def run(home: Home, file: str) -> ImportResult:
         return import_bundle(NodeCaller(home, None), ImportRequest(file, passphrase, title="the file"))
 
     with explain_os_errors(f"{folder} cannot be written"), tempfile.TemporaryFile(dir=folder) as file:
         async for piece in request.stream():
             await trio.to_thread.run_sync(file.write, piece)
         await trio.to_thread.run_sync(file.flush)
-        intake = await ask.run_in_thread(run, f"/proc/self/fd/{file.fileno()}")
-    add_log_details(request, session=intake.session.hex())
-    return see_other(f"/sessions/{intake.session.hex()}?imported={intake.outcome}")
+        result = await ask.run_in_thread(run, f"/proc/self/fd/{file.fileno()}")
+    session = result.intake.session.hex()
+    add_log_details(request, session=session)
+    warning = f"&warning={result.warning}" if result.warning else ""
+    return see_other(f"/sessions/{session}?imported={result.intake.outcome}{warning}")

@@ -108,6 +108,7 @@ async def show_session(
         return page(request, "session_elsewhere.html", elsewhere)
     values = await ask.run_in_thread(_page_values, request, wanted)
     values |= {"imported": request.query_params.get("imported", ""), "signer": fingerprint(values["opening"].identity)}
+    values["import_warning"] = request.query_params.get("warning", "")
     name = values["row"]["session"]
     if Scope.WATCH in request.state.visitor.scopes and not values["deletion"]:
         try:
