@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
@@ -39,3 +40,9 @@ def has_content(name: str | Path, content: bytes) -> bool:
         return os.path.getsize(name) == len(content) and Path(name).read_bytes() == content
     except OSError:  # `output` reports it
         return False
+
+
+def large_temporary_directory() -> Path:
+    """Return the directory for a large temporary file. /tmp is often kept in memory."""
+    usual = tempfile.gettempdir()
+    return Path("/var/tmp" if usual == "/tmp" and os.access("/var/tmp", os.W_OK) else usual)  # noqa: S108

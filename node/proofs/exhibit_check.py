@@ -10,7 +10,7 @@ from consensus.encoding import MalformedError
 from node.exits import UnavailableError, UsageError
 from node.home.data_directory import Home
 from node.proofs.excerpt_reading import coverage_of
-from node.proofs.exhibit_input import GivenExhibit, GivenFile, open_exhibit, release_pages
+from node.proofs.exhibit_input import GivenExhibit, GivenFile, open_exhibit
 from node.proofs.exhibits import excerpt_content, session_content
 from node.proofs.progress import StageProgress
 from node.proofs.recordings import bundle_secret
@@ -34,6 +34,7 @@ from pipeline.exhibits.texts import ExhibitContent
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Fault, Verdict, verify_bundle
 from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.mapped_files import release_pages
 from pipeline.proofs.repacked import PackagingCause, PackagingError
 from pipeline.proofs.unsealed_loss import describe_unsealed_loss
 from pipeline.sealing.restore import DamagedChunkError

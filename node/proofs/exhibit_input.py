@@ -70,12 +70,6 @@ def open_exhibit(name: str) -> Iterator[GivenExhibit]:
         yield _open_directory(Path(name), stack) if os.path.isdir(name) else _open_zip(name, stack)
 
 
-def release_pages(view: memoryview) -> None:
-    """Unmap the pages of a file that have been read, so that a large file does not count as memory in use."""
-    if isinstance(view.obj, mmap.mmap) and hasattr(mmap, "MADV_DONTNEED"):
-        view.obj.madvise(mmap.MADV_DONTNEED)
-
-
 def _normalised(path: str) -> list[str]:
     """Return a file's normal path, or nothing for a file that file managers add."""
     return [*by_name([Entry(path, _NOTHING)])]

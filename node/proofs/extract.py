@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -11,7 +10,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.files.input_files import open_input
-from node.files.output_files import output
+from node.files.output_files import large_temporary_directory, output
 from node.home.data_directory import Home
 from node.proofs.inputs import check_bundle_exists, names_visit_file, open_bundle_file
 from node.proofs.progress import StageProgress, no_progress
@@ -302,17 +301,11 @@ def _conversion(request: ExtractRequest, progress: StageProgress) -> Iterator[Sh
         return
     beside = Path(request.out).parent if isinstance(request.out, str | Path) else None
     try:
-        with contextlib.closing(Spool(beside or _temporary_directory())) as spool:
+        with contextlib.closing(Spool(beside or large_temporary_directory())) as spool:
             yield SharpExport(spool, partial(progress, "sharpened"))
     except SpoolError as error:
         fix = "" if beside else "; TMPDIR selects the directory"
         raise UnavailableError(f"{error}: {reason(error.cause)}{fix}") from error
-
-
-def _temporary_directory() -> Path:
-    """Return the directory for a large temporary file. /tmp is often kept in memory."""
-    usual = tempfile.gettempdir()
-    return Path("/var/tmp" if usual == "/tmp" and os.access("/var/tmp", os.W_OK) else usual)  # noqa: S108
 
 
 def _write_stream(recording: Recording, out: BinaryIO, request: ExtractRequest) -> ExtractedFile:

@@ -12,7 +12,7 @@ from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError
 from node.files.input_files import read_input
 from node.network_spec.network_file import FILE_BYTES_MAX
 from node.proofs.exhibit_check import faults_beside_proof, version_of
-from node.proofs.exhibit_input import GivenExhibit, names_exhibit, open_exhibit, release_pages
+from node.proofs.exhibit_input import GivenExhibit, names_exhibit, open_exhibit
 from node.proofs.inputs import check_not_special, check_pages, open_bundle_file
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.keys.key_calls import SESSION_KEY, SessionKeyArguments
@@ -25,6 +25,7 @@ from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Fault, Verdict
 from pipeline.proofs.handover_record import Recipient
 from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.mapped_files import release_pages
 from pipeline.proofs.packaging import Unpacked
 from pipeline.proofs.released_pages import PageCheck
 from pipeline.proofs.repacked import PackagingCause, PackagingError
@@ -139,7 +140,12 @@ def _unpack(name: str, stack: contextlib.ExitStack) -> _Source:
 
 def _reader(file: Unpacked) -> Callable[[Chunk], memoryview]:
     sealed = {entry.name: entry.data for entry in entries(file.data)}
-    return lambda chunk: sealed.get(chunk_name(chunk), memoryview(b""))
+
+    def read(chunk: Chunk) -> memoryview:
+        release_pages(file.data)
+        return sealed.get(chunk_name(chunk), memoryview(b""))
+
+    return read
 
 
 def _take_in(caller: NodeCaller, source: _Source, incoming: IncomingSession, progress: StageProgress) -> Intake:
@@ -147,7 +153,6 @@ def _take_in(caller: NodeCaller, source: _Source, incoming: IncomingSession, pro
         # Chunks are checked and then written from the file's own pages. A private copy would double the time.
         if _version(source.name) != source.version:
             raise UnavailableError("it has changed during the import: wait until it is complete, and try again")
-        release_pages(source.file.data)
         progress("imported", done, total)
 
     return take_in(caller, incoming, after_batch)

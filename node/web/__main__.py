@@ -2,6 +2,7 @@
 
 import signal
 import sys
+import tempfile
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,6 +13,7 @@ with permanent_imports():
     from hypercorn.config import Config
     from hypercorn.trio import serve
 
+    from node.files.output_files import large_temporary_directory
     from node.home.data_directory import Home
     from node.web.app import make_app
     from pipeline.programs import enter
@@ -22,6 +24,7 @@ IDLE_S: Final = 75
 def main(home: str, fd: str, reach: str = "") -> None:
     """Serve until the daemon kills this process. No state needs a clean shutdown."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
+    tempfile.tempdir = str(large_temporary_directory())  # an uploaded ZIP file is unpacked there
     config = Config()
     config.bind = [f"fd://{int(fd)}"]
     config.accesslog = None

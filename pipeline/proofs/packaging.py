@@ -18,6 +18,7 @@ from typing import Final
 
 from pipeline.proofs import html_page, repacked
 from pipeline.proofs.archive import VERSION_NAME, VERSION_READ, Entry, excerpt_files, header, optional_files
+from pipeline.proofs.mapped_files import PIECE_BYTES, read_pieces
 from pipeline.proofs.repacked import PackagingCause
 from pipeline.proofs.zip_directory import ZipMember, zip_members
 
@@ -30,7 +31,6 @@ RECORD_GROWTH_MAX: Final = 100
 """A small file's allowance is only this many times its size, which keeps the work in proportion to the file."""
 
 _BLOCK: Final = 512
-_PIECE: Final = 1 << 20
 _ARCHIVE_NAME: Final = re.compile(r"\.(tar|tgz|gz|zip)\Z")
 _DOCUMENT_NAME: Final = re.compile(r"\.((doc|xls|ppt)[xm]|od[tspg]|pages|numbers|epub)\Z")
 """Documents that are ZIP files, such as a cover letter."""
@@ -224,10 +224,10 @@ def _from_page(page: memoryview) -> memoryview:
 def _inflate(data: memoryview, container: str, wbits: int) -> Iterator[bytes]:
     inflater = zlib.decompressobj(wbits)
     try:
-        for at in range(0, len(data), _PIECE):
-            pending = bytes(data[at : at + _PIECE])
+        for piece in read_pieces(data):
+            pending = bytes(piece)
             while pending:
-                yield inflater.decompress(pending, _PIECE)
+                yield inflater.decompress(pending, PIECE_BYTES)
                 if inflater.unused_data:
                     raise repacked.damaged(container)
                 pending = inflater.unconsumed_tail
@@ -251,7 +251,7 @@ def _zip_files(data: memoryview, most: int) -> Iterator[Entry]:
 
 def _zip_content(data: memoryview, member: ZipMember) -> Iterator[bytes | memoryview]:
     packed = data[member.start : member.stop]
-    pieces: Iterable[bytes | memoryview] = _inflate(packed, "ZIP file", wbits=-15) if member.is_deflated else [packed]
+    pieces = _inflate(packed, "ZIP file", wbits=-15) if member.is_deflated else read_pieces(packed)
     size = crc = 0
     for piece in pieces:
         size += len(piece)
@@ -273,6 +273,6 @@ def _spool(parts: Iterable[bytes | memoryview], most: int) -> memoryview:
         for part in parts:
             if file.tell() + len(part) > most:
                 raise _too_large()
-            file.write(part)
+            file.writelines(read_pieces(memoryview(part)))
         file.flush()
         return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) if file.tell() else b"")
