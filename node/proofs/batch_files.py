@@ -15,7 +15,7 @@ from node.files.output_files import output
 from node.files.zip_stream import SizedParts
 from node.home.data_directory import Home
 from node.proofs.batch_export import BatchEntry, BatchExport, BatchOutcome, ExportedFile
-from node.proofs.export import ExportRequest, ExportResult, export
+from node.proofs.export import ExportRequest, ExportResult, export, preview_excerpt, with_possible_selection
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.local_fallback import NodeCaller
 from pipeline import durable
@@ -45,6 +45,10 @@ def write_batch(
 
     def export_one(directory: Path, alike: ExportRequest, entry: BatchEntry, stem: str) -> Iterator[ExportedFile]:
         one = replace(alike, session=entry.session, out=directory / f"{stem}{extension}", may_split=True)
+        one = with_possible_selection(caller.home, one)
+        needs_preview = one.selection is not None and not one.accept_limits
+        if needs_preview and preview_excerpt(caller.home, one, secrets=secrets).limits:
+            raise UsageError("its excerpt has limits: read them by exporting it alone, or accept them with --yes")
         result = export(caller.home, one, secrets=secrets, progress=progress)
         on_export(result)
         for name in dict.fromkeys(filter(None, (result.bundle, result.page))):

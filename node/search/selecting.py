@@ -8,6 +8,7 @@ from node.control.client import ask
 from node.control.declaration import DaemonCall
 from node.home.data_directory import Home
 from node.search.calls import FIND_SESSIONS, SEARCH, FindSessionsArguments, SearchArguments, SearchResults
+from node.sessions.calls import DELETION_PLAN, DeletionPlanArguments
 from node.sessions.listing import Selection, SessionList, Unlock, list_sessions, matching_ids
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller
@@ -48,6 +49,14 @@ def search_selection(
     results = _ask(home, caller, SEARCH, restricted)
     # A daemon of an earlier release ignores the argument.
     return {**results, "sessions": [hits for hits in results["sessions"] if hits["session"] in among]}
+
+
+def catch_up_with_devices(home: Home, caller: NodeCaller | None = None) -> list[str]:
+    """Wait briefly for all that paired devices know, and return the names of the silent ones. Raises CommandError."""
+    if not home.network.exists():
+        return []
+    # Every plan starts with that exchange, because a deletion must know all holds.
+    return _ask(home, caller, DELETION_PLAN, DeletionPlanArguments(sessions=[])).get("unheard", [])
 
 
 def _prepared(home: Home, wanted: Selection, caller: NodeCaller | None) -> Selection:

@@ -9,7 +9,7 @@ import trio
 
 from consensus.ids import SessionId
 from consensus.records import pack
-from node.exits import CommandError
+from node.exits import CommandError, UsageError
 from node.search.matching import fold, fold_with_variants
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
@@ -155,7 +155,8 @@ class SearchableSessions:
 
         `names` are the owner's names for guests. With `read`, the names that guests gave count too.
         """
-        folded = fold(guest)
+        if not (folded := fold(guest)):
+            raise UsageError("the guest's name is empty: give a name or an ID")
         pattern = re.compile(rf"(?<!\w){re.escape(folded)}(?!\w)")
         sessions = await self.newest_first()
         await self._read_visits()

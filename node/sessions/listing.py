@@ -133,7 +133,7 @@ class SessionList(NamedTuple):
     has_local: bool
     """Whether this node stores any session, matching or not."""
     undecided: list[str]
-    """The sessions that were left out only because their guests, their text or their workstation are not known."""
+    """The sessions that were left out only because something that the filter asks is not known here."""
 
 
 class SessionExtent(NamedTuple):
@@ -379,7 +379,7 @@ class _Matcher:
         self._name_of = cache(local.names.get)
         self.held = {session.hex() for session in sessions_in(reader, HOLDS)}
         self.undecided = list[str]()
-        """The sessions so far that match unless their guests, their text or their workstation say otherwise."""
+        """The sessions so far that match as far as the filters can tell, which is not far enough."""
 
     def rows(self, *, by_view: bool) -> Iterator[ListedSession]:
         """Yield the rows of the matching sessions, newest first and without annotations."""
@@ -393,10 +393,10 @@ class _Matcher:
         # A session can last any time, so one that started long before the range may still reach into it.
         candidates = _candidates(reader, in_index, wanted.started_before, self._fits_here)
         for row in filter(wanted.matches_row, self._rows_of(candidates)):
-            if self._is_undecided(row):
-                self.undecided.append(row["session"])
-            else:
+            if not self._is_undecided(row):
                 yield row
+            elif row["state"] != "deleted":
+                self.undecided.append(row["session"])
 
     def _fits(self, session: str) -> bool:
         wanted = self._wanted
@@ -418,8 +418,9 @@ class _Matcher:
     def _fits_elsewhere(self, session: str) -> bool:
         entry = self._annotations[session]
         where = entry.get("stored_on")
-        ended = (entry["started"] or 0) + (0 if where is None else where["length_ms"] or 0)
-        if ended < self._wanted.begin or not self._fits(session):
+        length_ms = 0 if where is None else where["length_ms"] or 0
+        is_too_early = entry["started"] is not None and entry["started"] + length_ms < self._wanted.begin
+        if is_too_early or not self._fits(session):
             return False
         if where is None or not self._wanted.recorders:
             return True
@@ -429,9 +430,10 @@ class _Matcher:
     def _is_undecided(self, row: ListedSession) -> bool:
         if row["session"] in self._wanted.undecided:
             return True
-        is_elsewhere = row["chunks"] is None
-        has_whereabouts = self._annotations.get(row["session"], _UNANNOTATED).get("stored_on") is not None
-        return bool(self._wanted.recorders) and is_elsewhere and not has_whereabouts
+        if row["chunks"] is not None:
+            return False
+        where = self._annotations.get(row["session"], _UNANNOTATED).get("stored_on")
+        return bool((self._wanted.recorders and where is None) or (self._wanted.begin and row["started"] is None))
 
     def _rows_of(self, candidates: Iterator[tuple[int, str, Summary | None]]) -> Iterator[ListedSession]:
         """Yield the rows of the candidates that belong on the page and match the time filters."""

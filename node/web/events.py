@@ -43,8 +43,22 @@ NODE_FIELDS: Final = ("peers", "sessions", "sessions_replicated", "sessions_miss
 """The status fields in `node` events. Fields that change with every poll are left out."""
 
 
+_Change = tuple[int, str, Any]
+"""A change's number, the kind of its object, and the object's new state."""
+_Shows = Callable[[str], Awaitable[bool]]
+
+
 async def _shows_all(_session: str) -> bool:
     return True
+
+
+async def _filtered(changes: list[_Change], shows: _Shows, *, with_codes: bool) -> list[_Change]:
+    """Remove what a client may not know."""
+    return [
+        (at, kind, without_codes(data) if kind == "desk" and not with_codes else data)
+        for at, kind, data in changes
+        if kind != "session" or await shows(data["session"])
+    ]
 
 
 class _PollThrottle:
@@ -102,7 +116,7 @@ class ChangeFeed:
         kinds: frozenset[str] = KINDS,
         *,
         with_codes: bool = False,
-        shows: Callable[[str], Awaitable[bool]] = _shows_all,
+        shows: _Shows = _shows_all,
     ) -> AsyncIterator[str]:
         """Yield the events after the ID `last`, for as long as `may` returns true.
 
@@ -127,14 +141,10 @@ class ChangeFeed:
                                 yield self._event(seen, "session", row)
                     listed = dropped
             is_listed = "session" not in kinds or max(listed, seen) >= self._dropped
-            events = sorted(
-                (at, kind, data)
-                for (kind, _), (at, data) in self._latest.items()
-                if is_listed and at > seen and kind in kinds
-            )
-            shown = [(at, kind, data) for at, kind, data in events if kind != "session" or await shows(data["session"])]
-            for at, kind, data in shown:
-                yield self._event(at, kind, without_codes(data) if kind == "desk" and not with_codes else data)
+            events = self._changes_after(seen, kinds) if is_listed else []
+            shown = await _filtered(events, shows, with_codes=with_codes)
+            for event in shown:
+                yield self._event(*event)
             seen = events[-1][0] if events else seen
             if shown:
                 quiet_since = trio.current_time()
@@ -143,6 +153,11 @@ class ChangeFeed:
                 yield ":\n\n"
             await trio.sleep(self._look_s / 2 if "desk" in kinds else self._look_s)
             await self._poll(kinds)
+
+    def _changes_after(self, number: int, kinds: frozenset[str]) -> list[_Change]:
+        return sorted(
+            (at, kind, data) for (kind, _), (at, data) in self._latest.items() if at > number and kind in kinds
+        )
 
     def _event(self, number: int, kind: str, data: Any) -> str:
         return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(data, ensure_ascii=False)}\n\n"

@@ -21,8 +21,8 @@ class SessionSet(NamedTuple):
     """Sessions by ID or ID prefix."""
 
     names: Sequence[str]
-    undecided: int = 0
-    """The number of other sessions for which the filter could not tell."""
+    has_undecided: bool = False
+    """Whether other sessions may match too."""
 
 
 class SessionSets:

@@ -1,197 +1,248 @@
-"""The selected window, monitor or audio device is recorded for the whole session, and is never replaced by another."""
+"""One selection: every command, route and page matches the same sessions, and a batch exports them with an index."""
 
-import os
-import signal
-from contextlib import closing
-from functools import partial
-from pathlib import Path
-from typing import Any
+import csv
+import hashlib
+import io
+import re
+import subprocess
+import zipfile
+from html import unescape
 
 import pytest
 import trio
-from Xlib import X
 
-from node.sessions.recording.recorder import DesktopOptions, Recorder
-from node.virtual_desktops.x_server import virtual_display
-from pipeline.sources.activity import audit
-from pipeline.sources.capture import CaptureView, resolve
-from pipeline.sources.x11.display import NoDisplayError, open_display
-from pipeline.stream import Fragment, Gap, Stream
-from tests.pipeline.speaker import pactl, plug_in, sound_server
-from tests.system.screens import (
-    OPEN,
-    SCREEN,
-    SECRET,
-    CapturedStream,
-    capture_during,
-    count_secret_pixels,
-    create_window,
-    decoded,
-    near,
-    pixel,
-    recording,
-    resizable,
-    xrandr,
-)
-from tests.system.waiting import within
-from tests.system.windows import window_manager
-from tests.windowed import xdotool
+from node import api
+from node.exits import UNAVAILABLE, USAGE
+from node.web.accounts import Accounts
+from node.web.session_pages.sessions import PAGE
+from node.web.session_sets import SETS_KEPT
+from tests.browser import browser, downloaded
+from tests.node.search.recordings import add_session
+from tests.node.web.feeds import logged
+from tests.showcase import guest_keys
+from tests.system.firm import built_firm, firm
+from tests.system.standalone_node import EXPORT_PHRASE, daemon, signed_in
 
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("screen_tools")]
+__all__ = ["built_firm", "firm"]
+pytestmark = pytest.mark.system
 
-BOX = (20, 20, 200, 160)
-CLOSED = "the window “report” was closed"
+QUARTER = ("--since", "2025-04-01", "--until", "2025-06-30")
+QUARTER_FIELDS = {"from": "2025-04-01T00:00:00+00:00", "to": "2025-06-30T23:59:59+00:00"}
+ENTER, SHIFT, TAB = "\ue007", "\ue008", "\ue004"
 
 
-async def wait_for_reason(recorder: Recorder, reason: str) -> None:
-    """Wait until the recorder reports a reason again."""
-    recorder.figures.missing = ""
-    with within(lambda: f"not “{reason}” but “{recorder.figures.missing}”"):
-        while reason not in recorder.figures.missing:
-            await trio.sleep(0.05)
+def ids(result):
+    return sorted(row["session"] for row in result["sessions"])
 
 
-async def pause_and_resume(recorder: Recorder) -> None:
-    recorder.pause()
-    await recorder.wait_settled()
-    recorder.resume()
+def cases(firm):
+    """Yield the options, the same filter as query parameters, and the sessions that it must match."""
+    with_chen = [each for each in firm.recordings if "Chen" in each.guests]
+    yield ("--recorder", "ANN", *QUARTER), {"recorder": "ANN"} | QUARTER_FIELDS, firm.quarter_of("ann")
+    yield QUARTER, QUARTER_FIELDS, [each.session for each in firm.recordings if each.is_in_quarter]
+    yield ("--workstation", firm.keys["bob"][:8]), {"recorder": firm.keys["bob"][:8]}, firm.of("bob")
+    yield ("--recorder", "this"), {"recorder": "this"}, firm.of("office")
+    yield ("--guest", "chen"), {"guest": "chen"}, [each.session for each in with_chen]
+    of_bob = [each.session for each in with_chen if each.workstation == "bob"]
+    yield ("--guest", "Chen", "--recorder", "bob"), {"guest": "Chen", "recorder": "bob"}, of_bob
 
 
-async def wait_until_viewable(display: str, window: Any) -> None:
-    with within(lambda: f"{window} is not on {display}"):
-        while window.get_attributes().map_state != X.IsViewable:
-            await trio.sleep(0.02)
+def searched(terminal, options):
+    sessions, after = [], ""
+    while after is not None:
+        page = terminal("search", "shift", *options, "--after", after)
+        sessions, after = sessions + ids(page), page["next"]
+    return sorted(sessions)
 
 
-async def test_window_is_tracked_across_rename_minimise_and_pause() -> None:
-    async with virtual_display(*SCREEN) as display, window_manager(display):
-        with closing(open_display(display)) as connection:
-            chosen = create_window(connection, "report", OPEN, BOX)
-            await wait_until_viewable(display, chosen)
-            async with recording(display, DesktopOptions(window="report", titles=True)) as (recorder, films):
-                video, trail = films[Stream.VIDEO], films[Stream.AUDIT]
-                await trail.until(lambda: any(b"report window" in fragment.data for fragment in trail.fragments))
-                chosen.set_wm_name("another tab")
-                chosen.set_wm_class("tab", "Tab")
-                other = create_window(connection, "report", SECRET, BOX)
-                other.set_wm_name("report of salaries")
-                await wait_until_viewable(display, other)
-                await xdotool(display, "windowminimize", chosen.id)
-                await wait_for_reason(recorder, "minimised")
-                await xdotool(display, "windowactivate", "--sync", chosen.id, "windowactivate", "--sync", other.id)
-                await video.pictures(2)
-                await pause_and_resume(recorder)
-                await video.pictures(2)
-    assert count_secret_pixels(video) == 0
-    width, _, pictures = decoded(video.epochs()[-1])
-    assert near(pixel(pictures[-1], width, 100, 100), OPEN)
-    titles = b"".join(fragment.data for fragment in trail.fragments)
-    assert (b"report window" in titles, b"salaries" in titles) == (True, False)
+async def from_api(client, path, fields, cursor):
+    sessions, following = [], ""
+    while following is not None:
+        page = (await client.get(path, params=fields | {"limit": 7, cursor: following})).json()
+        sessions, following = sessions + ids(page), page["next"]
+    return sorted(sessions)
 
 
-async def test_audit_that_is_stopped_while_it_connects_closes_its_connections(monkeypatch) -> None:
-    opened = []
-    monkeypatch.setattr(audit, "open_display", lambda name: opened.append(open_display(name)) or opened[-1])
-    (stop := trio.Event()).set()
-    send, _ = trio.open_memory_channel(10)
-    async with virtual_display(*SCREEN) as display:
-        await audit.audit(send, display=display, now=lambda: 0, stop=stop)
-    assert [connection.display.socket.fileno() for connection in opened] == [-1] * 3
+async def from_pages(client, path, fields):
+    pages = [(await client.get(path, params=fields)).text]
+    while following := re.search('rel="next" href="([^"]+)"', pages[-1]):
+        pages.append((await client.get(unescape(following[1]))).text)
+    return sorted(re.findall(r'name="session" value="(\w+)"', "".join(pages))), pages[0]
 
 
-async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:
-    async def act(film: CapturedStream) -> None:
-        chosen.destroy()
-        connection.display.free_resource_id(chosen.id)
-        connection.display.last_resource_id = chosen.id & connection.display.info.resource_id_mask
-        assert create_window(connection, "report", SECRET, BOX).id == chosen.id
-        await film.until(lambda: film.missing.count(CLOSED) > 1)
-        os.kill(film.pids[0], signal.SIGKILL)
-        await film.until(lambda: len(film.pids) > 1)
-        film.missing.clear()
-        await film.until(lambda: CLOSED in film.missing)
-
-    async with virtual_display(*SCREEN) as display:
-        with closing(open_display(display)) as connection:
-            chosen = create_window(connection, "report", OPEN, BOX)
-            film = await capture_during(display, act, window="report")
-    assert count_secret_pixels(film) == 0
-    assert [(gap.reason, gap.detail) for gap in film.gaps] == [("the recorded window was closed", CLOSED)]
+async def select_all(client, page, do):
+    """Submit a page's form with "select all" ticked, and return the address of the chosen sessions and their IDs."""
+    form = page.partition('id="selection"')[2].partition("</form>")[0]
+    fields = {name: unescape(value) for name, value in re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', form)}
+    shown = await client.get("/selection", params=fields | {"all": "1", "do": do}, follow_redirects=True)
+    return shown.url.path.rpartition("/")[0], sorted({*re.findall(r'href="/sessions/(\w{64})"', shown.text)})
 
 
-async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
-    """Like GTK and Qt windows, this one has no background, so the server leaves the previous screen contents in it."""
-
-    async def act(film: CapturedStream) -> None:
-        for change in (partial(chosen.configure, width=300), lambda: (chosen.unmap(), chosen.map())):
-            chosen.fill_rectangle(pen, 0, 0, 300, 160)
-            connection.sync()
-            await film.pictures(2)
-            change()
-            connection.sync()
-            await film.pictures(2)
-        chosen.fill_rectangle(pen, 0, 0, 300, 160)
-        connection.sync()
-        await film.pictures(3)
-
-    async with virtual_display(*SCREEN) as display:
-        with closing(open_display(display)) as connection:
-            chosen = create_window(connection, "report", OPEN, BOX)
-            chosen.change_attributes(background_pixmap=X.NONE)
-            pen = chosen.create_gc(foreground=int.from_bytes(bytes(OPEN), "big"))
-            create_window(connection, "secret", SECRET, (100, 60, 300, 200))
-            film = await capture_during(display, act, window="report")
-    assert count_secret_pixels(film) == 0
-    width, _, pictures = decoded(film.epochs()[-1])
-    assert near(pixel(pictures[-1], width, 250, 100), OPEN)
-
-
-async def test_ambiguous_window_name_is_rejected_with_candidates() -> None:
-    async with virtual_display(*SCREEN) as display:
-        with closing(open_display(display)) as connection:
-            first, _, second = (create_window(connection, name, OPEN, BOX) for name in ("report", "mail", "old report"))
-            with pytest.raises(NoDisplayError) as refused:
-                await resolve(display, CaptureView(window="port"))
-            assert f"{display}: {first.id:#x} “report window”, {second.id:#x} “old report window”;" in str(
-                refused.value
-            )
-            assert (await resolve(display, CaptureView(window=hex(second.id)))).identity.startswith(f"{second.id}:")
+async def test_every_interface_matches_the_same_sessions(firm, capsys):
+    assert len(firm.quarter_of("ann")) > PAGE
+    terminal = firm.terminal(capsys)
+    async with daemon(firm.home, ""), signed_in(firm.home, "operator") as owner:
+        for options, fields, expected in cases(firm):
+            library, first_page = await from_pages(owner, "/sessions", fields)
+            results, first_results = await from_pages(owner, "/search", fields | {"q": "shift"})
+            matched = {
+                "sessions": ids(terminal("sessions", *options)),
+                "search": searched(terminal, options),
+                "export": ids(terminal("export", *options, "--dry-run")),
+                "hold": ids(terminal("hold", *options)),
+                "delete": sorted(terminal("delete", *options, "--yes", code=1)["skipped"]),
+                "release": ids(terminal("hold", *options, "--containing", "shift", "--release", "--reason", "")),
+                "API": await from_api(owner, "/api/v1/sessions", fields, "before"),
+                "API, by words": await from_api(owner, "/api/v1/sessions", fields | {"containing": "shift"}, "before"),
+                "API search": await from_api(owner, "/api/v1/search", fields | {"q": "shift"}, "after"),
+                "library": library,
+                "search page": results,
+                "select all": (await select_all(owner, first_page, "hold"))[1],
+                "select all results": (await select_all(owner, first_results, "delete"))[1],
+            }
+            assert expected
+            assert matched == dict.fromkeys(matched, sorted(expected)), options
 
 
-async def test_monitor_chosen_by_number_is_not_replaced_when_unplugged() -> None:
-    async with resizable("640x360") as display:
-        left = partial(xrandr, display, "--setmonitor", "left", "200/100x360/100+0+0", "none")
-        await left()
-        await xrandr(display, "--setmonitor", "right", "440/100x360/100+200+0", "none")
-        async with recording(display, DesktopOptions(monitor="1", audit=False)) as (recorder, films):
-            await xrandr(display, "--delmonitor", "left")
-            await wait_for_reason(recorder, "the monitor left is disconnected")
-            await pause_and_resume(recorder)
-            await wait_for_reason(recorder, "the monitor left is disconnected")
-            await left()
-            await films[Stream.VIDEO].pictures(2)
-    assert {decoded(epoch)[:2] for epoch in films[Stream.VIDEO].epochs()} == {(200, 360)}
+async def test_select_all_acts_on_what_its_page_showed(firm, capsys):
+    terminal, quarter = firm.terminal(capsys), firm.quarter_of("ann")
+    async with daemon(firm.home, ""), signed_in(firm.home, "operator") as owner:
+        results = (await owner.get("/search", params={"q": "ANN shift"} | QUARTER_FIELDS)).text
+        address, _ = await select_all(owner, results, "delete")
+        terminal("label", firm.of("bob")[0], "ANN shift, labelled meanwhile")
+        assert (await owner.post(f"{address}/delete", data={"reason": "expired", "confirmed": "1"})).status_code == 303
+        assert ids(terminal("sessions", "--state", "deleted")) == sorted(quarter)
+        (entry,) = [entry for entry in logged(firm.home.path) if entry[1] == "delete"]
+        assert sorted(entry[3]["session"].split()) == sorted(quarter)
+
+        nothing = await owner.get("/selection", params={"all": "1", "do": "hold", "recorder": "nobody"})
+        assert (nothing.status_code, "No sessions match" in nothing.text) == (404, True)
+        assert (
+            await owner.get("/selection", params={"all": "1", "do": "delete", "guest": "\u0301"})
+        ).status_code == 400
+        assert "No sessions match" in (await owner.get("/sessions?guest=nobody")).text
+        for number in range(SETS_KEPT):
+            sessions = [each for at, each in enumerate([*firm.of("bob"), *firm.of("office")]) if number + 1 >> at & 1]
+            terminal("label", *sessions, f"round{number}")
+            await owner.get("/selection", params={"all": "1", "do": "hold", "q": f"round{number}"})
+        assert "has expired" in (await owner.get(f"{address}/hold")).text
 
 
-async def test_unplugged_microphone_leaves_gap_until_reconnected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with virtual_display(*SCREEN) as display, sound_server(tmp_path) as address:
-        monkeypatch.setenv("PULSE_SERVER", f"unix:{address}")
-        await plug_in(address, "source", "webcam")
-        headset = await plug_in(address, "source", "headset")
-        async with recording(display, DesktopOptions(sound="mic", live=True, audit=False)) as (recorder, films):
-            sound = films[Stream.SOUND]
-            await sound.pictures(2)
-            await pactl(address, "unload-module", headset)
-            await films[Stream.VIDEO].pictures(3)
-            await pause_and_resume(recorder)
-            await films[Stream.VIDEO].pictures(3)
-            back, before = recorder.now(), len(sound.pieces)
-            await plug_in(address, "source", "headset")
-            await sound.pictures(2)
-    kinds = [type(piece) for piece in sound.pieces]
-    missing = next(gap for gap in sound.gaps if "headset" in gap.detail)  # PipeWire at first only stops sending
-    assert missing.reason.endswith("the sound device is not available")
-    assert Fragment not in kinds[kinds.index(Gap) : before]
-    assert sound.gaps[-1].last > back - 1_000
+def test_a_selection_says_what_it_did_not_match(firm, capsys):
+    terminal = firm.terminal(capsys)
+    for command in (("hold",), ("delete", "--yes"), ("export", "--out", firm.home.path.parent / "none")):
+        for options in (("--recorder", "an"), ("--guest", "Che"), ("--containing", "marmalade")):
+            terminal(*command, *options, code=UNAVAILABLE)
+            assert "no session matches" in terminal.errors
+        for option in ("--recorder", "--guest", "--containing"):
+            terminal(*command, option, "\u0301", code=USAGE)
+    assert not (firm.home.path.parent / "none").exists()
+    assert ids(terminal("hold", "--recorder", "bob", "--recorder", "eve")) == sorted(firm.of("bob"))
+    assert "workstation 'eve': this library has ann, bob, cy, this" in terminal.errors
+    terminal("hold", "--search", "bob")
+    assert "use --recorder or --guest" in terminal.errors
+
+    still_open = trio.run(lambda: add_session(firm.home, "open", close=False)).opening.session.hex()
+    guest = guest_keys("Ann", "bob 0").public.hex()
+    terminal("name", guest, "Joanna Lee")
+    for name in ("lee", "joanna lee", guest[:8]):
+        held = terminal("hold", "--guest", name)
+        assert (ids(held), held["undecided"]) == (firm.of("bob")[:1], [still_open])
+        assert f"1 session ({still_open[:12]}) may match too" in terminal.errors
+
+
+def read_index(read):
+    """Return the rows of a batch's index, after comparing them with its files."""
+    rows = [*csv.DictReader(io.StringIO(read("index.csv").decode("utf-8-sig")))]
+    for row in (row for row in rows if row["status"] == "exported"):
+        content = read(row["file"])
+        assert (row["sha256"], row["bytes"]) == (hashlib.sha256(content).hexdigest(), str(len(content)))
+    return rows
+
+
+def statuses(rows):
+    return [(row["session"], row["status"]) for row in rows]
+
+
+def test_a_batch_continues_past_a_failure_and_names_it(firm, capsys, tmp_path):
+    terminal, sessions, out = firm.terminal(capsys), firm.of("cy"), tmp_path / "batch"
+    firm.damage(sessions[1])
+    terminal("label", sessions[0], '=HYPERLINK("x")')
+    terminal("label", sessions[2], "007")
+    (phrase := tmp_path / "phrase").write_text(EXPORT_PHRASE)
+    options = ("--recorder", "cy", "--exhibit", "--playable-passphrase-file", phrase, "--remarks")
+    assert terminal("export", *options, "--out", out, code=1)["failed"] == [sessions[1]]
+    assert f"session {sessions[1][:12]} (cy, 2023-11-14T22:13:20Z) was not exported" in terminal.errors
+    rows = read_index(lambda name: (out / name).read_bytes())
+    assert statuses(rows) == [*zip(sessions, ("exported", "failed", "exported"), strict=True)]
+    assert [row["label"] for row in rows] == ['\'=HYPERLINK("x")', "CY shift", "'007"]
+    assert (rows[0]["workstation"], rows[0]["started"]) == ("cy", "2023-11-14T22:13:20Z")
+    assert sessions[1][:12] in (out / "NOT EXPORTED.txt").read_text()
+    assert len([*out.iterdir()]) == 2 + 3, "nothing is left of the session that failed"
+    subprocess.run(["sha256sum", "--check", "--strict", "SHA256SUMS"], cwd=out, check=True)
+    request = api.VerifyRequest(out / rows[2]["file"], firm.keys["cy"], excerpt=True, passphrase_file=str(phrase))
+    assert api.verify(request, api.Home(tmp_path / "outsider")).ok
+    terminal("export", *options, "--out", out, code=USAGE)
+    assert "already exists" in terminal.errors
+
+
+def test_a_batch_is_one_zip_file_on_request_and_has_no_labels_unless_asked(firm, capsys, tmp_path):
+    terminal, sessions = firm.terminal(capsys), firm.of("bob")
+    assert terminal("export", *sessions, "--page", "--out", tmp_path / "batch.zip")["failed"] == []
+    assert [file.name for file in tmp_path.iterdir()] == ["batch.zip"]
+    with zipfile.ZipFile(tmp_path / "batch.zip") as batch:
+        rows = read_index(batch.read)
+        assert sorted(batch.namelist()) == sorted([*(row["file"] for row in rows), "SHA256SUMS", "index.csv"])
+    assert statuses(rows) == [(session, "exported") for session in sessions for _ in ("bundle", "page")]
+    assert "shift" not in str(rows)
+    assert (rows[0]["started"], rows[0]["ended"]) == ("2025-04-02T00:00:00Z", "2025-04-02T00:14:00Z")
+    terminal("delete", sessions[0], "--yes")
+    assert ids(terminal("export", "--recorder", "bob", "--out", tmp_path / "rest")) == sorted(sessions[1:])
+    for refused in (("--include", "0:01-0:05"), ("--playable",)):
+        terminal("export", "--recorder", "bob", *refused, "--out", tmp_path / "refused", code=USAGE)
+    assert not (tmp_path / "refused").exists()
+
+
+async def test_every_download_of_several_sessions_continues_past_a_failure(firm):
+    sessions = firm.of("cy")
+    firm.damage(sessions[0])
+    address, form = f"/sessions/{','.join(sessions)}", dict.fromkeys(("passphrase", "again"), EXPORT_PHRASE)
+    async with daemon(firm.home, ""), signed_in(firm.home, "operator") as owner:
+        playable = await owner.post(f"{address}/export", data=form | {"exhibit": "1"})
+        for answer in (playable, await owner.get(f"{address}/video.mp4")):
+            batch = zipfile.ZipFile(io.BytesIO(answer.content))
+            rows = read_index(batch.read)
+            assert statuses(rows) == [*zip(sessions, ("failed", "exported", "exported"), strict=True)]
+            assert sessions[0][:12] in batch.read("NOT EXPORTED.txt").decode()
+            assert ("shift" in str(rows)) == (answer is not playable), "titles are included only on request"
+
+
+@pytest.mark.wall_clock
+async def test_an_officer_holds_and_exports_a_quarter_in_the_browser(firm, capsys, tmp_path):
+    quarter = firm.quarter_of("ann")
+    async with daemon(firm.home, ""), browser("chromium", tmp_path) as page:
+        site = f"http://{firm.home.config().web_listen}"
+        await page.show(f"{site}/link/{Accounts(firm.home.web).create_link('operator')}")
+        await page.press("main button")
+        await page.press("header a", label="Library")
+        await page.press("[name=guest]")
+        await page.shortcut(SHIFT, TAB)
+        await page.type("ann")
+        for name, day in (("from", "04012025"), ("to", "06302025")):
+            await page.press(f"[name={name}]", across=0.1)
+            await page.type(day)
+        await page.type(ENTER)
+        await page.says("June 18, 2025")
+        await page.press("[name=all]")
+        await page.press(".bar button", label="Legal hold")
+        await page.says(f"{len(quarter)} sessions are selected.")
+        await page.fill("main form", reason="case 17")
+        await page.type(ENTER)
+        await page.says("Select all")
+        await page.press("[name=all]")
+        await page.press(".bar button", label="Export")
+        await page.press("#formats summary")
+        await page.press("#formats button")
+        with zipfile.ZipFile(await downloaded(tmp_path, "Lucid*.zip")) as batch:
+            assert statuses(read_index(batch.read)) == [(session, "exported") for session in quarter]
+        assert ids(firm.terminal(capsys)("sessions", "--held")) == sorted(quarter)

@@ -36,7 +36,7 @@ from pipeline.stream import Stream
 def run_export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
     if is_batch(args):
-        return run_batch_export(args, home, console, partial(_request, args, console))
+        return run_batch_export(args, home, console, partial(_request, console=console))
     asked = _request(args, console)
     request = with_possible_selection(home, asked)
     if request.selection != asked.selection:

@@ -36,18 +36,17 @@ def is_batch(args: argparse.Namespace) -> bool:
 
 
 def run_batch_export(
-    args: argparse.Namespace, home: Home, console: Console, read_request: Callable[[], ExportRequest]
+    args: argparse.Namespace, home: Home, console: Console, read_request: Callable[[argparse.Namespace], ExportRequest]
 ) -> int:
     """Export each session. Exit with 1 if one fails."""
     if args.include or args.withhold:
         raise UsageError("the spans of --include and --withhold belong to one recording: export that session alone")
-    is_preview, args.dry_run = args.dry_run, False  # for one session, it requires an excerpt
-    request = replace(read_request(), session="", accept_limits=args.yes)
-    args.dry_run = is_preview
+    for_each = argparse.Namespace(**vars(args) | {"session": "", "dry_run": False})
+    request = replace(read_request(for_each), accept_limits=args.yes)
     _check_options(request)
     caller = NodeCaller(home, args.passphrase_file)
     entries = describe_batch(home, _named(args, caller) if args.session else _matching(args, caller, console))
-    if is_preview:
+    if args.dry_run:
         console.say(*(f"  {name_entry(entry)}" for entry in entries))
         console.say(f"{format_count(len(entries), 'session')} would be exported. Nothing was written.")
         console.result({"sessions": [_to_json(BatchOutcome(entry)) for entry in entries], "dry_run": True})

@@ -8,6 +8,7 @@ from node.commands.library.session_filters import add_filters, has_filters, matc
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.exits import DONE, NotFoundError, UsageError
 from node.home.data_directory import Home
+from node.search.selecting import catch_up_with_devices
 from node.sessions.calls import (
     ANNOTATE,
     HOLD,
@@ -106,6 +107,12 @@ def _select(args: argparse.Namespace, caller: NodeCaller, console: Console, usag
         raise UsageError(f"{usage}: `lucid-node sessions` lists the sessions")
     if args.session:
         return list(args.session)
+    if unheard := catch_up_with_devices(caller.home, caller):
+        console.warn(
+            f"not heard from {', '.join(unheard)}: the newest sessions there may be missing, so repeat this command "
+            "when both devices are running"
+        )
+        console.json_warnings["unheard"] = unheard
     rows = [row for row in matching_sessions(args, caller, console) if is_changeable(row)]
     if not rows:
         raise NotFoundError("only deleted sessions match: `lucid-node sessions` lists all")

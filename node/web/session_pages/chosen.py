@@ -10,7 +10,7 @@ from fastapi.responses import Response
 
 from node.exits import UsageError
 from node.home.data_directory import Home
-from node.search.selecting import select_sessions
+from node.search.selecting import catch_up_with_devices, select_sessions
 from node.sessions.calls import (
     ANNOTATE,
     NOTE,
@@ -47,8 +47,8 @@ class ChosenSessions:
     titles: list[SessionTitle]
     held: list[SessionTitle]
     set_name: str = ""
-    undecided: int = 0
-    """The number of other sessions for which the filter of "select all" could not tell."""
+    has_undecided: bool = False
+    """Whether "select all" may have missed sessions."""
 
     @property
     def ids(self) -> list[str]:
@@ -67,7 +67,7 @@ class ChosenSessions:
 
 
 async def _chosen(request: Request, ask: DaemonClientDep, wanted: str) -> ChosenSessions:
-    names, undecided = sessions_in_address(request, wanted)
+    names, has_undecided = sessions_in_address(request, wanted)
     action = request.url.path.rpartition("/")[2]
     is_export = action not in {"label", "hold", "delete"}
     may_be_elsewhere = len(names) > 1 if is_export else action != "delete"  # a batch names it as not exported
@@ -81,7 +81,7 @@ async def _chosen(request: Request, ask: DaemonClientDep, wanted: str) -> Chosen
         shown = len(labels) if is_export else PAGE
         titles = titles_of(request, dict(labels[:shown])) | titles_of(request, dict(labels[shown:]), is_brief=True)
         held = [title for one, title in titles.items() if one in annotations and annotations[one]["holds"]]
-        return ChosenSessions([*titles.values()], held, wanted if is_set_name(wanted) else "", undecided)
+        return ChosenSessions([*titles.values()], held, wanted if is_set_name(wanted) else "", has_undecided)
 
     chosen: ChosenSessions = await ask.run_in_thread(read)
     add_log_details(request, session=" ".join(chosen.ids))
@@ -141,9 +141,10 @@ def _all_matching(home: Home, who: Visitor, asked: Mapping[str, str], do: str) -
     wanted = replace(
         library_selection(who, asked), words=asked.get("q", ""), kind=asked.get("kind", ""), is_local=do == "delete"
     )
+    is_behind = do == "hold" and not who.is_limited and bool(catch_up_with_devices(home))
     listed = select_sessions(home, wanted)
     names = [row["session"] for row in reversed(listed.rows) if do in {"export", "delete"} or is_changeable(row)]
-    return SessionSet(names, len(listed.undecided))
+    return SessionSet(names, is_behind or bool(listed.undecided))
 
 
 @router.get("/sessions/{wanted}/label", dependencies=[SESSIONS_IN_PATH, needs(Scope.OPERATE), NOT_LOGGED])
