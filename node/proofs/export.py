@@ -126,6 +126,8 @@ class ExportResult:
     """The time from 0:00 to the first guest's admission, if the auditor can watch any of it."""
     oldest_verifier: str = ""
     """The oldest release of Lucid that can check the file. Its anchors may need a newer one."""
+    exhibit_version: int | None = None
+    """The format that an exhibit was written in."""
 
 
 def export(
@@ -187,7 +189,10 @@ def export(
         video_sha256=None if exhibit is None else exhibit.digests[VIDEO],
         free_text=free_text_in(opening, manifest, prepared.deletion),
         before_guest_ms=before_guest_ms,
-        oldest_verifier=oldest_verifier(prepared, exhibit, is_playable=request.is_playable, is_excerpt=bool(plan)),
+        exhibit_version=None if exhibit is None else exhibit.version,
+        oldest_verifier=oldest_verifier(
+            prepared, exhibit, is_playable=request.is_playable, is_excerpt=plan is not None
+        ),
     )
 
 

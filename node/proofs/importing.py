@@ -13,7 +13,7 @@ from node.files.input_files import read_input
 from node.network_spec.network_file import FILE_BYTES_MAX
 from node.proofs.exhibit_check import faults_beside_proof, version_of
 from node.proofs.exhibit_input import GivenExhibit, names_exhibit, open_exhibit
-from node.proofs.inputs import check_not_special, check_pages, open_bundle_file
+from node.proofs.inputs import check_not_special, check_pages, open_bundle_file, runs_in_browser
 from node.proofs.progress import StageProgress, no_progress
 from node.sessions.keys.key_calls import SESSION_KEY, SessionKeyArguments
 from node.sessions.local_fallback import NodeCaller
@@ -125,7 +125,7 @@ def _packaging_refusal(message: str, cause: PackagingCause) -> CheckFailedError:
 
 def _unpack(name: str, stack: contextlib.ExitStack) -> _Source:
     """Return the bundle in a file or directory. Raises PackagingError, UnavailableError."""
-    if names_exhibit(name):
+    if names_exhibit(name) and not runs_in_browser(name):
         given = stack.enter_context(open_exhibit(name))
         version_of(given)  # refuses a newer version
         if PROOF not in given.files:

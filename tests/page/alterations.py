@@ -328,7 +328,7 @@ def layout_rules() -> Iterator[Kind]:
         ),
         ("layout 3 with a name twice", b"3\nhandover.cbor\nhandover.cbor\n", "unsupported", {"handover": True}),
         ("layout 4 of a whole recording", b"4\nhandover.cbor\n", None, {"handover": True}),
-        ("layout 5", b"5\n", "unsupported", {}),
+        ("layout 5", b"5\n", "newer format", {}),
         ("layout without a line end", b"1", "unsupported", {}),
     ):
         yield plain(name, expected, "files", put_file(VERSION_NAME, lambda _, version=version: version), **features)

@@ -29,7 +29,7 @@ from node.sessions.export.proof_page import EMBEDDED_BYTES_MAX
 from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
 from node.text.console import Console, clock, shell_word, size
-from pipeline.exhibits.names import VERSIONS
+from pipeline.exhibits.names import FIRST_RELEASES, VERSIONS
 from pipeline.stream import Stream
 
 
@@ -253,8 +253,12 @@ def _print_playback(request: ExportRequest, result: ExportResult, console: Conso
 
 
 def _print_exhibit_steps(request: ExportRequest, result: ExportResult, console: Console) -> None:
+    version = result.exhibit_version
+    assert version is not None
     needed = f"the keys of {' or '.join(request.recipients)}" if request.recipients else "the passphrase"
     console.say(f"Comparing the video and the trail with the proof requires {needed}. The page to print is facts.html.")
+    if older := [f"{number} for {release}" for number, release in FIRST_RELEASES.items() if number < version]:
+        console.say(f"For an auditor with an older release, choose --exhibit-version {' or '.join(older)}.")
     console.say(f"SHA-256 of video.mp4: {result.video_sha256}")
     console.warn(f"warning: the video and the trail are not encrypted: anyone who has {result.bundle} can see them")
 

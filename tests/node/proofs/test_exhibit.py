@@ -241,6 +241,8 @@ def test_export_writes_a_session_or_an_excerpt(home, typed, capsys):
     digest = hashlib.sha256(files_of("exhibit.zip")["video.mp4"]).hexdigest()
     assert f"SHA-256 of video.mp4: {digest}" in printed.out
     assert "the video and the trail are not encrypted" in printed.err
+    assert "needs Lucid 0.7.0 or later" in printed.out
+    assert "--exhibit-version 1 for 0.6.0." in printed.out
     assert printed.out.index("the screen was locked") < printed.out.index("Exported session")
     verify = ["verify", "exhibit.zip", "--passphrase-file", "passphrase", "--signer", made.opening.identity.hex()]
     assert main(["--home", "none", *verify, "--require", "signer"]) == 0

@@ -79,6 +79,11 @@ def test_an_edited_page_and_an_exhibit_that_was_not_compared_get_a_warning(offic
     assert "NOT CHECKED" in office.errors
 
 
+def test_an_exhibit_that_a_browser_would_run_is_refused(office):
+    disguised = written(zipped(FILES.items()) + b"<script>alert(1)</script>", "a.html")
+    assert "web page" in office("import", disguised, *WITH_PHRASE, code=1)["error"]
+
+
 def with_password(archive):
     at = archive.rindex(b"PK\1\2") + 8
     return archive[:at] + bytes([archive[at] | 1]) + archive[at + 1 :]
