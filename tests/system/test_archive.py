@@ -2,6 +2,7 @@
 
 import shutil
 import zipfile
+from io import BytesIO
 
 import pytest
 import trio
@@ -110,9 +111,9 @@ async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit
     assert api.verify(request, api.Home(tmp_path / "outsider")).ok
 
 
-async def test_the_import_page_reports_a_changed_exhibit_and_names_the_cause_of_a_refusal(node_folder, tmp_path):
+async def test_the_web_ui_reports_a_changed_exhibit_and_exports_its_crashed_recording_whole(node_folder, tmp_path):
     office, ann = standalone(node_folder, "office"), plain(node_folder, "ann")
-    await trio.to_thread.run_sync(lambda: record_crashed(ann, seconds=5))
+    made = await trio.to_thread.run_sync(record_crashed, ann)
     await typed(ann.path, "export", "last", "--exhibit", "--to", key_of(office), "--out", str(tmp_path / "a.zip"))
     with zipfile.ZipFile(tmp_path / "a.zip") as archive:
         files = {name: archive.read(name) for name in archive.namelist()}
@@ -126,6 +127,12 @@ async def test_the_import_page_reports_a_changed_exhibit_and_names_the_cause_of_
         unchanged = await answer_to(zipped(files.items()))
         assert "in the library already" in unchanged
         assert "The exhibit was" not in unchanged
+        form = {"passphrase": PHRASE, "again": PHRASE, "exhibit": "1"}
+        address = f"/sessions/{made.opening.session.hex()}/export"
+        with zipfile.ZipFile(BytesIO((await client.post(address, data=form)).content)) as forwarded:
+            assert (forwarded.read("lucid-exhibit"), forwarded.read("video.mp4")) == (b"3\n", files["video.mp4"])
+        in_old_format = await client.post(address, data=form | {"old_exhibit": "1"})
+        assert "export it in the current format" in in_old_format.text
 
 
 async def test_anchors_follow_a_recording_and_are_in_the_exports_of_an_archive_without_a_network(node_folder):
