@@ -22,6 +22,7 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from pipeline.proofs.manifest import Chunk
+from pipeline.proofs.mapped_files import release_behind
 
 VERSION_NAME: Final = "lucid-bundle"
 VERSION: Final = b"1\n"
@@ -134,6 +135,7 @@ def entries(archive: memoryview) -> Iterator[Entry]:
         yield Entry(name, archive[start:stop])
         if archive[stop:at] != padding(size):
             raise MalformedError(f"the padding after {name} was changed")
+        release_behind(archive, start - _BLOCK, at)
     if archive[at:] != _END:
         raise MalformedError(f"the bundle has no valid end marker at byte {at}: it was truncated, extended or changed")
 

@@ -23,6 +23,7 @@ from pipeline.proofs.archive import (
     header,
     padding,
 )
+from pipeline.proofs.mapped_files import release_behind
 
 EXTENDED_HEADER_BYTES_MAX: Final = 1 << 20
 
@@ -81,6 +82,7 @@ def tar_files(archive: memoryview) -> Iterator[Entry]:
         at = stop + -stop % _BLOCK
         if at > len(archive) or any(archive[stop:at]):
             raise damaged("tar archive")
+        release_behind(archive, start - _BLOCK, at)
         data, kind = archive[start:stop], block[156:157]
         if kind in {b"0", b"\0"}:
             prefix = _text(block[345:500]) if block[257:263] == b"ustar\0" else ""

@@ -52,7 +52,8 @@ async def test_an_import_takes_little_memory(node_folder, megabytes, packed):
     block, file = random.Random(0).randbytes(50 * MB), node_folder / "big.tar"
     with (node_folder / "input").open("wb") as data:
         data.writelines([block] * (megabytes // 50))
-    await typed(desk.path, "record", "--input", str(node_folder / "input"), seconds=900)
+    chunks = ("--chunk-bytes", "500000:1000000") if packed == "zip" else ()  # many headers, or large chunks
+    await typed(desk.path, "record", "--input", str(node_folder / "input"), *chunks, seconds=900)
     key = library.node_id.read_text().strip()
     await typed(desk.path, "export", "last", "--to", key, "--out", str(file), seconds=900)
     if packed == "zip":
