@@ -18,9 +18,8 @@ def check_programs(desktop: DeviceDesktop) -> None:
     """Raise UnavailableError if a program is missing, and UsageError for an invalid application or layout."""
     if desktop.choice is DesktopChoice.LOGIN:
         return
-    needed = {"Xvfb": "xvfb"} | ({"bwrap": "bubblewrap"} if desktop.is_sandboxed else {})
-    if missing := [package for program, package in needed.items() if shutil.which(program) is None]:
-        raise UnavailableError(f"a virtual desktop needs more packages: {install_command(' '.join(missing))}")
+    if shutil.which("Xvfb") is None:
+        raise UnavailableError(f"a virtual desktop needs more packages: {install_command('xvfb')}")
     if desktop.is_sandboxed:
         try:
             check_enclosure(DesktopNetwork(desktop.network))

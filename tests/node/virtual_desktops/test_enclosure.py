@@ -2,6 +2,7 @@
 
 import os
 import resource
+import shutil
 import socket
 import threading
 from contextlib import AsyncExitStack, closing
@@ -20,7 +21,6 @@ from node.sharing.host.request import ShareRequest
 from node.sharing.input.key_readers import focused_window, program_name
 from node.virtual_desktops.desktop import fresh_desktop
 from node.virtual_desktops.sandbox import bubblewrap, budget
-from node.virtual_desktops.sandbox import enclosure as enclosure_module
 from node.virtual_desktops.sandbox.contents import ISOLATED
 from node.virtual_desktops.sandbox.mounts import SandboxPlan
 from node.virtual_desktops.sound_server import sound_server
@@ -140,7 +140,8 @@ async def test_desktop_that_cannot_keep_its_promise_is_refused(options, cause, r
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setattr(bubblewrap, "is_restricted_by_apparmor", lambda: cause == "AppArmor")
     if cause == "missing":
-        monkeypatch.setattr(enclosure_module, "missing_packages", lambda _names: "bubblewrap")
+        which = shutil.which
+        monkeypatch.setattr(shutil, "which", lambda name, **where: None if name == "bwrap" else which(name, **where))
         with pytest.raises(UnavailableError, match=f"{remedy}.*--no-sandbox"):
             check_programs(DeviceDesktop())
     owner = Owner()
