@@ -15,7 +15,7 @@ from typing import Annotated, ClassVar, Final
 
 from consensus.ids import Millis
 from consensus.records import Added, pack, unpack
-from node.exits import NotFoundError, UnavailableError, explain_os_errors
+from node.exits import CommandError, NotFoundError, UnavailableError, explain_os_errors
 from node.files.file_lock import file_lock
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
@@ -273,3 +273,12 @@ REFUSALS: Final = {
     DeviceState.CLOCK_WRONG: "the machine's clock is behind, so it cannot check this device's expiry: tell its owner",
 }
 """What a device that has proven its second factor is told."""
+
+
+def current_device(home: Home, device_id: str) -> AccessDevice | None:
+    """Return a device as it is stored now, or None if it is revoked or the list cannot be read."""
+    try:
+        record = load_record(home)
+    except (CommandError, OSError):  # the listener reports a damaged device list
+        return None
+    return record.get(device_id) if record else None

@@ -6,12 +6,11 @@ from contextlib import suppress
 import trio
 
 from consensus.signing import KeyPair
-from node.access.devices import AccessDevice, Factor, load_record
+from node.access.devices import AccessDevice, Factor, current_device
 from node.admin_log.details import loggable
 from node.admin_log.entries import FAILED, REFUSED, SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
 from node.alerts import Alert, Severity, queue_alert
-from node.exits import CommandError
 from node.home.data_directory import Home
 from node.runtime.log import EventLog
 from node.text.console import format_count, shell_word
@@ -33,8 +32,8 @@ def unprotected_warning(name: str) -> str:
 
 def alert_unprotected(home: Home, device_id: str) -> None:
     """Send that warning as an alert. Blocks."""
-    with suppress(CommandError, OSError):  # the listener reports a damaged device list
-        if (record := load_record(home)) and (device := record.get(device_id)):
+    if (device := current_device(home, device_id)) is not None:
+        with suppress(OSError):  # `access` and `doctor` show the warning too
             queue_alert(home, Alert("DesktopUnprotected", unprotected_warning(device.name)))
 
 

@@ -29,7 +29,7 @@ with permanent_imports():
     from node.access.desktops.login_desktop import SESSION_VARIABLES
     from node.access.desktops.prerequisites import check_account, check_programs, sandbox_refusal
     from node.access.desktops.sandbox import desktop_files, limit_storage, sandbox_plan
-    from node.access.devices import AccessDevice, DeviceDesktop, load_record, set_mark
+    from node.access.devices import DeviceDesktop, current_device, set_mark
     from node.access.machine.trial import trial_session
     from node.alerts import Alert, queue_alert
     from node.control.client import peer_pid
@@ -155,7 +155,7 @@ async def keep_session(
     """
 
     async def report(reason: str) -> None:
-        if device := await trio.to_thread.run_sync(_current_device, home, device_id):
+        if device := await trio.to_thread.run_sync(current_device, home, device_id):
             message = (
                 f"the desktop of “{device.name}” does not start. Correct the cause and run "
                 f"`lucid-node access restart {shell_word(device.name)}`: {reason}"
@@ -164,7 +164,7 @@ async def keep_session(
 
     async def repair() -> RunSession | None:
         # A guest who was given one program must not get a shell by making it fail.
-        device = await trio.to_thread.run_sync(_current_device, home, device_id)
+        device = await trio.to_thread.run_sync(current_device, home, device_id)
         try:
             return await default() if default and device and device.is_owner else None
         except (CommandError, OSError):  # its programs are not installed, so it is not offered
@@ -176,14 +176,6 @@ async def keep_session(
                 set_mark(mark, is_set=is_failing)
 
     await keep_running(display, run, report, repair, on_failing)
-
-
-def _current_device(home: Home, device_id: str) -> AccessDevice | None:
-    try:
-        record = load_record(home)
-    except (CommandError, OSError):  # the listener reports a damaged device list
-        return None
-    return record.get(device_id) if record else None
 
 
 async def _end_on_signal(signals: AsyncIterator[int], lifetime: DesktopLifetime) -> None:
