@@ -23,6 +23,9 @@ _CREATE: Final = os.O_CREAT | os.O_EXCL | os.O_WRONLY | getattr(os, "O_BINARY", 
 _AT_FDCWD: Final = -100
 _NOREPLACE: Final = 1
 
+Prepare = Callable[[int], None]
+"""A function that gets the descriptor of a new file before that is synced and named, to set its permissions."""
+
 
 def sync(path: Path) -> None:
     """Flush a directory's entries or a file's content to disk. Raises OSError."""
@@ -84,13 +87,15 @@ def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path
     sync_name(file)
 
 
-def create(file: Path, data: bytes, mode: int = 0o600) -> None:
+def create(file: Path, data: bytes, mode: int = 0o600, prepare: Prepare | None = None) -> None:
     """Create a file atomically and durably. Raises FileExistsError if it exists, or another OSError."""
     with new(file, mode, len(data)) as out:
         out.write(data)
+        if prepare is not None:
+            prepare(out.fileno())
 
 
-def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
+def replace(file: Path, data: bytes, mode: int = 0o600, prepare: Prepare | None = None) -> None:
     """Replace a file's content atomically: even after a kill or a power cut, it is either the old or the new content.
 
     Only one writer may run at a time, because temporary files left by a killed writer are removed. If `file` is a
@@ -104,6 +109,8 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     try:
         with os.fdopen(fd, "wb") as out:
             out.write(data)
+            if prepare is not None:
+                prepare(fd)
             out.flush()
             os.fsync(out.fileno())
     except BaseException:
@@ -113,12 +120,12 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     sync(file.parent)
 
 
-def put(file: Path, data: bytes) -> None:
+def put(file: Path, data: bytes, prepare: Prepare | None = None) -> None:
     """Create or replace a file. Unlike `replace`, this does not read the whole directory for a new one."""
     try:
-        create(file, data)
+        create(file, data, prepare=prepare)
     except FileExistsError:
-        replace(file, data)
+        replace(file, data, prepare=prepare)
 
 
 def rename(source: Path, target: Path) -> None:

@@ -16,7 +16,7 @@ from node.home import disks, mounts
 from node.home.hanging import DiskHangsError, is_hanging
 from node.home.settings import Config
 from node.net.endpoints import Endpoint
-from node.objectstore.backends import DirectoryObjectStore, ObjectStore, store_at, warnings_of
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore, bare_mount_point, store_at, warnings_of
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 
 PROBE: Final = "lucid-connection-test"
@@ -80,10 +80,7 @@ def refuse_empty_mount_point(paths: BackupPaths, store: ObjectStore) -> None:
     receipts = (receipt for receipt in load_receipts(paths.state) if receipt.destination.was_at(store.title))
     was_separate = any(not receipt.same_disk for receipt in receipts)
     if was_separate and not holds_backup(store.title) and paths.shares_disk(store):
-        raise UnavailableError(
-            f"no backup disk is mounted at {store.title}, so nothing was written: connect the disk",
-            ErrorId.DIRECTORY_MISSING,
-        )
+        raise bare_mount_point(store, "backup disk", "connect the disk")
 
 
 def create_directory(directory: Path) -> None:

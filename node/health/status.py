@@ -51,6 +51,7 @@ from node.payouts.payrolls.due_file import DuePeriod, read_due
 from node.sessions.archive.links import ArchiveLinks
 from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.age import overdue_sessions
+from node.sessions.deletions.authority import deleted_by_decision
 from node.sessions.deletions.queries import (
     DELETIONS,
     adjust_for_deletion,
@@ -330,7 +331,7 @@ def check_protection(home: Home, backups: KnownBackups) -> tuple[ProtectionStatu
     with open_for_reading(home.records) if has_store(home.store) else nullcontext() as reader:
         totals = backups.totals(reader, wall_ms())
         lease = None if terms is None else read_own_lease(terms, reader, wall_ms())
-        deleted = sessions_in(reader, DELETIONS) if backups.receipts else set()
+        deleted = deleted_by_decision(reader) if backups.receipts else set()
         kept = kept_for_original(home.backups, reader, deleted)
     configured = home.config().backup_to
     active = [receipt for receipt in backups.receipts if not receipt.destination.is_retired]

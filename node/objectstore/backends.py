@@ -3,6 +3,8 @@
 import errno
 import os
 import re
+import shutil
+import stat
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -21,6 +23,7 @@ _OUR_DIRECTORY: Final = re.compile(r"[0-9a-z]+")
 """Other directories, such as lost+found or a file server's @eaDir, hold no objects and may be unreadable."""
 LEFTOVER: Final = re.compile(r"\.(?:[0-9a-f]{16,64}\.\d+|[0-9a-f]{16})\.tmp")
 """The temporary files of pipeline/durable."""
+OTHER_URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+]+)://")
 _PROTECTED: Final = (errno.EPERM, errno.EACCES, errno.EROFS)
 _NO_MODES: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
 """How FAT and network shares without modes refuse chmod."""
@@ -114,26 +117,33 @@ class DirectoryObjectStore:
     def _write(self, name: str, data: bytes) -> None:
         path = self.root / name
         if not path.parent.is_dir():  # `parents=True` would leave the mode of the upper ones to the umask
-            for folder in reversed(Path(name).parents):
-                (self.root / folder).mkdir(mode=0o700, exist_ok=True)
-        durable.put(path, data)
-        if self._is_shared:
-            self._share(name)
+            for folder in (self.root / parent for parent in reversed(Path(name).parents[:-1])):
+                folder.mkdir(mode=0o700, exist_ok=True)
+                if self._is_shared:
+                    _share(folder)
+                durable.sync_name(folder)
+        durable.put(path, data, _share if self._is_shared else None)
 
-    def _share(self, name: str) -> None:
-        for path in (self.root / part for part in (Path(name), *Path(name).parents[:-1])):
-            try:
-                path.chmod(path.stat().st_mode | (0o055 if path.is_dir() else 0o044))
-            except OSError as error:
-                if error.errno not in _NO_MODES:
-                    self._unlink(name)  # an object that is listed would not be written again
-                    raise
+    def share_again(self, prefix: str) -> None:
+        """Let others read what an interrupted write has left private below a prefix. Raises UnavailableError."""
+
+        def share_all() -> None:
+            for folder, _, files in os.walk(self.root / prefix):
+                for path in (Path(folder), *(Path(folder, name) for name in files)):
+                    with suppress(FileNotFoundError):
+                        if not path.is_symlink():
+                            _share(path)
+
+        try:
+            self._call(share_all)
+        except OSError as error:
+            raise self.write_error(error) from error
 
     def write_error(self, error: OSError) -> UnavailableError:
         """Return the error, with its remedy, for a failure to write to the directory or to create it."""
         message = f"cannot write to {self.root}: {self._reason(error)}"
         if error.errno == errno.EACCES:
-            return UnavailableError(message, ErrorId.DIRECTORY_UNWRITABLE, command=access_command(self.root))
+            return UnavailableError(message, ErrorId.DIRECTORY_UNWRITABLE, command=self._access_command())
         if error.errno == errno.EROFS:
             return UnavailableError(message, ErrorId.DISK_READ_ONLY)
         return (DestinationFullError if error.errno in _FULL else UnavailableError)(message)
@@ -171,12 +181,53 @@ class DirectoryObjectStore:
     def _call(self, call: Callable[[], _Result]) -> _Result:
         return call_disk(self.root, call, TRANSFER_S)
 
+    def _access_command(self) -> str:
+        return sharing_command(self.root) if self._is_shared else access_command(self.root)
+
+    def _shared_advice(self, error: OSError) -> str:
+        """Return the remedy for a refusal. Each side of a shared directory owns one subdirectory."""
+        path = Path(os.fsdecode(error.filename or self.root))
+        if not os.access(self.root, os.R_OK | os.W_OK | os.X_OK) or self.root not in path.parents:
+            return f"run `{sharing_command(self.root)}`, or give both users a common group and the directory mode 2770"
+        folder = self.root / path.relative_to(self.root).parts[0]
+        return (
+            "the machine that wrote it corrects that in its next round; if that was this one, under another user, "
+            f"run `sudo chown -R {os.getuid()} {shell_word(folder)}`"
+        )
+
     def _reason(self, error: OSError) -> str:
+        if error.errno == errno.EACCES and self._is_shared:
+            return f"permission denied: {self._shared_advice(error)}"
         if error.errno == errno.EACCES:
             return f"permission denied: if the directory is meant for you, run `{access_command(self.root)}`"
         if error.errno == errno.EROFS:
             return f"its disk is read-only: reconnect it, and if that does not help, {_REPAIR}"
         return reason(error) + (f"; if that persists, {_REPAIR}" if error.errno in _CORRUPT else "")
+
+
+def _share(target: Path | int) -> None:
+    """Let whoever reaches a file or a directory read it, if its file system has modes. Raises OSError."""
+    mode = os.stat(target).st_mode
+    if (shared := mode | (0o055 if stat.S_ISDIR(mode) else 0o044)) != mode:
+        try:
+            os.chmod(target, stat.S_IMODE(shared))
+        except OSError as error:
+            if error.errno not in _NO_MODES:
+                raise
+
+
+def bare_mount_point(store: ObjectStore, disk: str, remedy: str) -> UnavailableError:
+    """Return the refusal to fill an empty directory where a separate disk was. The disk would hide what is written."""
+    return UnavailableError(
+        f"no {disk} is mounted at {store.title}, so nothing was written: {remedy}", ErrorId.DIRECTORY_MISSING
+    )
+
+
+def sharing_command(folder: Path) -> str:
+    """Return the command that lets this user write to a shared directory, and takes access from nobody."""
+    if shutil.which("setfacl"):
+        return f"sudo setfacl -m u:{os.getuid()}:rwx {shell_word(folder)}"
+    return f"sudo chmod a+rwx,+t {shell_word(folder)}"
 
 
 def access_command(folder: Path) -> str:
@@ -224,17 +275,23 @@ def store_at(
     region: str = "",
     addressing: str = "auto",
     option: str = "--to",
+    object_bytes_max: int = 0,
 ) -> ObjectStore:
     """Open the object store at a directory path, or at a bucket URL with the credentials in `keys_file`.
 
-    `option` is the command-line option to suggest if `named` is empty. Raises UsageError, UnavailableError.
+    `option` is the command-line option to suggest if `named` is empty. `object_bytes_max` raises the limit of what is
+    read from a bucket. Raises UsageError, UnavailableError.
     """
     if re.match(r"(?i)https?://", named):
         from node.objectstore.s3 import open_bucket  # not needed for a directory
 
-        return open_bucket(named, keys_file, socks, region=region, addressing=addressing)
+        bucket = open_bucket(named, keys_file, socks, region=region, addressing=addressing)
+        bucket.response_bytes_max = max(bucket.response_bytes_max, object_bytes_max)
+        return bucket
     if re.match(r"(?i)s3:", named):
         raise UsageError(f"{named} names no server: write https://HOST/BUCKET, such as https://s3.amazonaws.com/BUCKET")
+    if scheme := OTHER_URL.match(named):
+        raise UsageError(f"Lucid does not speak {scheme[1]}: mount {named}, and name the directory")
     if not named:
         raise UsageError(
             f"no backup destination is set: name a directory or a bucket with {option}, or backup.to in config.toml"

@@ -47,7 +47,7 @@ RETRY_AFTER_MAX_S: Final = 30
 """The longest pause that a server can ask for."""
 REDIRECTS_MAX: Final = 5
 RESPONSE_BYTES_MAX: Final = 64 << 20
-"""The response size limit, above the size of any object that Lucid stores."""
+"""The response size limit, above the size of any object of a backup."""
 _ABSENT: Final = "lucid-versioning-test"
 """The name of an object that is never stored."""
 _TEMPORARY_REDIRECTS: Final = {HTTPStatus.FOUND, HTTPStatus.TEMPORARY_REDIRECT}
@@ -78,6 +78,7 @@ class Bucket:
         self._leaves_delete_markers = False
         """Whether a removal was answered with a delete marker. Version IDs prove nothing: R2 has them too."""
         self.title = url
+        self.response_bytes_max = RESPONSE_BYTES_MAX
 
     def close(self) -> None:
         """Close the connections."""
@@ -256,7 +257,7 @@ class Bucket:
         for _ in range(REDIRECTS_MAX + 1):
             url = address.url(key) + (f"?{query_string(query)}" if query else "")
             signed = sign(method, url, headers, body, self._keys, address.region, datetime.now(UTC))
-            response = self._client.request(method, url, signed, body, max_bytes=RESPONSE_BYTES_MAX)
+            response = self._client.request(method, url, signed, body, max_bytes=self.response_bytes_max)
             failure = failure_of(response, is_object=method == "GET" and bool(key))
             if failure is None or (target := self._next_address(address, key, response, failure)) == address:
                 if is_permanent and (failure is None or failure.code == "NoSuchKey"):

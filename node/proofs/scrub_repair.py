@@ -28,7 +28,7 @@ from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_store
 from node.sessions.parts import REDO_LOG, OnScrub
 from node.sessions.read_home import open_for_reading, records_of
-from node.sessions.replicas.repair_client import repair_session
+from node.sessions.replicas.repair_client import ask_source_again, repair_session
 from node.sessions.storage.tier_marker import TierRegistration
 from node.sessions.storage.tiers import offload_settings
 from node.sessions.timestamps.requests import request_timestamps
@@ -61,6 +61,7 @@ class Repairer:
             self._from_backups,
             self._from_authorities,
             self._from_replicas,
+            self._from_sources,
         ):
             self._attempt(step)
 
@@ -176,8 +177,7 @@ class Repairer:
         if item.digest is None:
             durable.replace(item.file, data)
             return
-        self._chunks.delete(item.digest)  # also forgets an offloaded copy, which is then made again
-        self._chunks.put(item.digest, memoryview(data))
+        self._chunks.repair(item.digest, memoryview(data))
 
     def _from_authorities(self) -> None:
         items = self._left(OnScrub.REQUESTED)
@@ -205,3 +205,7 @@ class Repairer:
                     self.repaired[item] = "restored from a replica"
                     continue
             self.obstacles.append(advice[item.session])
+
+    def _from_sources(self) -> None:
+        sessions = {item.session for item in self._left(OnScrub.FETCHED) if item.session is not None}
+        self.obstacles += filter(None, (ask_source_again(self._local, session) for session in sorted(sessions)))

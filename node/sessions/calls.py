@@ -603,6 +603,26 @@ DELETE_UNKNOWN: Final = DaemonCall(
 )
 
 
+class ApplyDeletionArguments(TypedDict):
+    """The arguments of `apply_deletion`."""
+
+    deletion: Annotated[Hex, "A deletion record that this node has signed."]
+
+
+class ApplyDeletionResult(TypedDict):
+    """The result of `apply_deletion`."""
+
+    deleted: Annotated[bool, "False if the session is on legal hold, or if the record does not fit it."]
+
+
+APPLY_DELETION: Final = DaemonCall(
+    "apply_deletion",
+    ApplyDeletionArguments,
+    ApplyDeletionResult,
+    "Apply a deletion that a restore has undone, and that an archive or a source has returned.",
+)
+
+
 class KeepArguments(TypedDict):
     """One record from a recorder."""
 

@@ -5,16 +5,20 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import trio
+
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
+from consensus.records import unpack
 from node.admin_log.writer import AdminLog
 from node.exits import UnavailableError
 from node.home.layout import Journals, RecordPaths, SearchDirectory
 from node.sessions.archive.links import ArchiveLinks
+from node.sessions.received.rows import RECEIVED
 from node.sessions.received.unfinished import interrupted_imports
 from node.sessions.recording.journal_lock import LOCK_FILE, is_recording
 from node.sessions.recording.spool import has_spool, import_spool, unreadable_bytes
-from node.sessions.records import SessionRecords, StoreLedger, load_open
+from node.sessions.records import SessionRecords, StoreLedger, has_recording, load_open
 from node.sessions.storage.orphans import (
     OrphanFile,
     find_orphans,
@@ -26,7 +30,7 @@ from node.sessions.timestamps.files import TimestampFiles
 from node.store import Store
 from node.store.chunks.files import ChunkFiles
 from node.wallet.vault import Secrets
-from pipeline.proofs.manifest import Manifest
+from pipeline.proofs.manifest import Manifest, Signed, open_opening
 from pipeline.sealing import recovery
 from pipeline.sealing.participants import remove_session_files
 from pipeline.session import SessionStorage
@@ -62,6 +66,17 @@ class SessionLibrary:
     def storage(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""
         return SessionStorage(self.chunks, StoreLedger(self.store, session), self.journals.ensure(session))
+
+    async def note_returned(self, session: SessionId) -> None:
+        """Tell the source or the archives of a session that has come back from a backup. Raises OSError."""
+        opening, received = self.store.peek("sessions", (session,)), self.store.peek(RECEIVED, (session,))
+        if received is not None:
+            await trio.to_thread.run_sync(self.links.note_news, session, received)
+        elif opening is not None and has_recording(self.store.peek, session):
+            with suppress(MalformedError):  # `verify` reports it
+                opened = open_opening(unpack(Signed, opening))
+                if opened.identity == self.secrets.identity.public:
+                    await trio.to_thread.run_sync(self.links.note_found, session, opened.started)
 
 
 async def import_spools(journals: Journals, store: Store, log: AdminLog) -> list[SessionId]:

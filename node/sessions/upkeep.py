@@ -29,6 +29,7 @@ def count_sessions(count: Callable[[str], int]) -> SessionCounts:
         deleted=count("deletions"),
         expiring=count("due"),
         is_deleting=count("deleting") > 0,
+        edits=count("index"),
     )
 
 

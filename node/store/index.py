@@ -27,7 +27,7 @@ conflicting histories after a disk is restored from a backup.
     holds       session/id   [ms, reason]         a release removes the holds that its device knew of
     bookmarks   session/id   [position, ms, author, text]
     released    session/id   [ms, reason, ms, actor, reason]   a former hold and its release
-    deletions   session      opaque bytes         signed, and never removed
+    deletions   session      opaque bytes         signed; removed only if it is not the owner's
     devices     node         [ms, name, offer]    the pairing offer is optional (node/wallet/pairing)
 
 The roots are flat, because if two devices concurrently created a nested map for a session, only one would survive.
@@ -469,6 +469,10 @@ class Index:
             if not self._is_held(session):
                 self._remove_annotations(session)
         return said()
+
+    def withdraw_deletion(self, session: SessionId) -> Body | None:
+        """Remove a deletion that is not the owner's (node/sessions/deletions/authority)."""
+        return self._set("deletions", session.hex(), None)
 
     def add_device(self, node: NodeId, at: Millis, name: str, offer: bytes = b"") -> Body | None:
         """Add one of the owner's devices, with its pairing offer. Raises ValueError for a name that is too long."""

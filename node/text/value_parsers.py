@@ -202,7 +202,7 @@ _BYTES: Final = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
 def _size(text: str, bare: str) -> int | None:
     """Return the bytes of a size, or None if the text is not one. `bare` is the unit of a number that has none."""
     match _parts(line(text).replace("_", "")):
-        case [(number, unit)] if (unit or bare) in _BYTES:
+        case [(number, unit)] if (unit or bare) in _BYTES and number < 1e19:
             return round(number * _BYTES[unit or bare])
         case _:
             return None

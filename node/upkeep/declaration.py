@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Generic, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, NotRequired, TypedDict, TypeVar
 
 from consensus.ids import Millis
 from node.alerts.rules import DAY_MS, MINUTE_MS
@@ -33,6 +33,8 @@ class SessionCounts(TypedDict):
     expiring: int
     """The sessions whose deletion is announced."""
     is_deleting: bool
+    edits: NotRequired[int]
+    """The stored updates of the session index, whose number changes with a label."""
 
 
 @dataclass(frozen=True, slots=True)

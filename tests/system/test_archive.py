@@ -100,6 +100,15 @@ async def test_a_word_from_the_screen_of_a_wiped_workstation_leads_to_an_exhibit
         await page.press('main a[href$="/export"]')
         await page.send(await page.run("return location.pathname"), passphrase=PHRASE, again=PHRASE)
         raw_data = await downloaded(tmp_path, "Lucid*.html")
+        await typed(eve.path, "record", "--input", "/etc/passwd")
+        await typed(eve.path, "archive", "send")
+        before = (await typed(office.path, "status"))["sessions"]
+        await page.show(f"{site}/settings/archive")
+        await page.press("section:last-of-type summary")
+        await page.fill("section:last-of-type form", vault=VAULT_PHRASE)
+        await page.press("section:last-of-type form button")
+        await awaited("the removal", lambda: not (office.archive / "from" / key_of(eve)).exists())
+        assert (await typed(office.path, "status"))["sessions"] == before + 1, "it has collected first"
         async with signed_in(office, "auditor") as client:
             assert (await client.post("/import", content=bytes(100_000))).status_code == 403
             del client.headers["x-csrf"]

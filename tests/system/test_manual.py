@@ -90,6 +90,7 @@ PREREQUISITES: Final = {
         display=True,
     ),
     "docs/reference/access.md": Prerequisites((("", INIT),)),
+    "docs/reference/archive.md": Prerequisites((("archive", INIT), ("cy", INIT), ("cy", RECORD))),
     "docs/reference/backups.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
     "docs/reference/keys.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
     "docs/reference/library.md": Prerequisites((("", INIT), ("", RECORD))),

@@ -36,7 +36,9 @@ from node.backup_destinations.strays import StraySearch
 from node.home.trial_restore import is_assumed_replacement
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DestinationFullError
-from node.sessions.deletions.queries import DELETIONS, kept_for_original
+from node.sessions.deletions.authority import deleted_by_decision, is_binding
+from node.sessions.deletions.queries import kept_for_original
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import HOLDS, Row, sessions_in
 from node.store.reading import Reader
 from node.wallet.vault import Secrets
@@ -68,7 +70,7 @@ class DestinationEraser:
         self._known = known
         self._locks = locks
         series = SnapshotSeries.all_of(secrets)
-        self.stored = StoredTombstones(store, series, known)
+        self.stored = StoredTombstones(store, series, known, self._binds_library)
         self.catalog = SnapshotCatalog(store, series, known)
         known.forget_others(self.catalog.readable)
         known.trust_snapshots(self.stored.names)
@@ -78,6 +80,8 @@ class DestinationEraser:
         self._uploaded = set[str]()
         self._released = set[str]()
         """The former pieces of the snapshots that were rewritten."""
+        self._not_binding = set[SessionId]()
+        """The sessions that only a snapshot shows to be received, and whose tombstones are their recorders'."""
         self._fresh = ""
         self._state = ""
         self.is_pending = False
@@ -94,9 +98,12 @@ class DestinationEraser:
         """The places on the disk that may have recovered files, and cannot be read."""
         self.removed = 0
 
+    def _binds_library(self, session: SessionId, tombstone: Tombstone) -> bool:
+        return self._reader is None or is_binding(tombstone.deletion, self._reader.get(RECEIVED, (session,)))
+
     def deleted(self) -> set[SessionId]:
         """Return the sessions that were deleted here or on another machine, and that this node has no hold on."""
-        deleted = sessions_in(self._reader, DELETIONS) | self.stored.tombstones.keys()
+        deleted = deleted_by_decision(self._reader) | (self.stored.tombstones.keys() - self._not_binding)
         return deleted - sessions_in(self._reader, HOLDS)
 
     def withheld(self) -> set[SessionId]:
@@ -190,7 +197,12 @@ class DestinationEraser:
                     for session in survey.held
                     if session not in self.stored.tombstones or is_after_deletion(snapshot, tombstones[session])
                 }
-        for session in self.held:
+        reader = self._reader
+        self._not_binding = {
+            one for one in self._rewriter.not_binding() if not (reader and reader.get("sessions", (one,)))
+        }
+        self.held -= self._not_binding
+        for session in self.held | self._not_binding:
             del tombstones[session]
 
     def erase(self, chunks: Mapping[SnapshotSeries, DigestTable]) -> None:
@@ -221,7 +233,7 @@ class DestinationEraser:
         removed = possibly_stored(self._known.state, self._known.key, self._rewriter.tombstones)
         self.in_old_versions = find_in_old_versions(self._store, self.catalog.series, self._known, removed)
         self.erased = frozenset(self._rewriter.tombstones) - self.in_old_versions
-        if not self.held:
+        if not self.held and not self._not_binding:
             self._remove(self.stored.damaged)  # the snapshots themselves have the deletions now
             self._known.save_note("erased", [self._state, *self.catalog.readable])
             if is_settled:

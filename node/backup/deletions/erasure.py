@@ -27,6 +27,7 @@ from node.home.trial_restore import UNTIL_REPLACED, is_trial, kind_of_restore, r
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError
 from node.objectstore.versions import UNTIL_EXPIRED
+from node.sessions.deletions.authority import deleted_by_decision
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import sessions_in
@@ -92,7 +93,7 @@ def erasing_afterwards(home: Home, secrets: Secrets, warn: Callable[[str], None]
 
 def _count_deletions(home: Home) -> int:
     with suppress(CommandError), open_for_reading(home.records) as reader:
-        return reader.count(DELETIONS)
+        return len(deleted_by_decision(reader))
     return 0
 
 
@@ -144,7 +145,7 @@ def _attempt(home: Home, secrets: Secrets, reader: Reader, known: KnownDestinati
 
 
 def _owed(state: Path, destination: Destination, reader: Reader) -> frozenset[SessionId]:
-    return registry.pending_deletions(state, destination.key, sessions_in(reader, DELETIONS))
+    return registry.pending_deletions(state, destination.key, deleted_by_decision(reader))
 
 
 def _erase(

@@ -1,10 +1,11 @@
 """The rows to restore from a snapshot, with the deletions and legal holds applied that its destination knows of."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from node.backup.deletions.eraser import is_after_deletion
 from node.backup.deletions.holds import HeldSession, read_holds, with_holds
@@ -17,8 +18,13 @@ from node.backup.storage.snapshots import COMPARED_MAX, SnapshotCatalog, StoredS
 from node.backup.storage.workers import in_order
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
+from node.sessions.deletions.authority import is_binding
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.received.rows import RECEIVED
 from node.wallet.vault import Secrets
+from pipeline.proofs.deletion import read_deletion
+
+_Binds = Callable[[SessionId, Tombstone], bool]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +51,8 @@ def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> Restora
         return StoredSnapshot(series, wanted, series.read(store, wanted))
 
     snapshot = read(name)
-    stored = StoredTombstones(store, all_series)
+    binds = _binding_in(store, secrets, [snapshot])
+    stored = StoredTombstones(store, all_series, is_wanted=binds)
     tombstones = stored.tombstones
     doubts = [f"{damaged} is damaged" for damaged in stored.damaged]
     if store.names(all_series[0].rotated):
@@ -55,7 +62,7 @@ def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> Restora
     for later in reversed(names[position:]):  # earlier releases record a deletion only in their next snapshot
         try:
             if not _is_unconfirmed(store, successor := read(later)):
-                tombstones = _deletions_in(store, successor) | tombstones
+                tombstones = _deletions_in(store, successor, binds) | tombstones
                 break
         except ObjectChangedError:
             doubts.append(f"the later snapshot {snapshot_id(later)} is damaged")
@@ -64,8 +71,9 @@ def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> Restora
     ]
     provisional = dict[SessionId, Tombstone]()
     for series in all_series if stored.names else ():
-        provisional |= read_provisional(store, series, list_provisional(store, series, name))
-    own = _deletions_in(store, snapshot) if _is_unconfirmed(store, snapshot) else {}
+        listed = read_provisional(store, series, list_provisional(store, series, name))
+        provisional |= {session: tombstone for session, tombstone in listed.items() if binds(session, tombstone)}
+    own = _deletions_in(store, snapshot, binds) if _is_unconfirmed(store, snapshot) else {}
     unconfirmed = (provisional.keys() | own.keys()) - stored.tombstones.keys()
     tombstones = provisional | tombstones
     newer = []
@@ -84,14 +92,35 @@ def read_for_restore(store: ObjectStore, secrets: Secrets, name: str) -> Restora
     return RestorableSnapshot(copy, rows, files, warnings, names[:position], unconfirmed)
 
 
+def _binding_in(store: ObjectStore, secrets: Secrets, snapshots: Sequence[StoredSnapshot]) -> _Binds:
+    """Return the test of whether a deletion binds some snapshots. It reads them only for another node's deletion."""
+
+    @cache
+    def received() -> dict[bytes, bytes]:
+        prefix = record_key(RECEIVED, ())
+        rows = dict[bytes, bytes]()
+        for name, series in {name: each.series for each in snapshots for name in sorted(each.pieces())}.items():
+            with suppress(ObjectChangedError):  # whoever reads the snapshot's sessions reports that
+                rows.update(row for row in rows_in(fetch_piece(series, store, name)) if row[0].startswith(prefix))
+        return rows
+
+    def binds(session: SessionId, tombstone: Tombstone) -> bool:
+        with suppress(MalformedError):
+            if read_deletion(tombstone.deletion).by == secrets.identity.public:
+                return True
+        return is_binding(tombstone.deletion, received().get(record_key(RECEIVED, (session,))))
+
+    return binds
+
+
 def _is_unconfirmed(store: ObjectStore, snapshot: StoredSnapshot) -> bool:
     return read_origin(store, snapshot.series, snapshot.copy).is_unconfirmed
 
 
 def restored_counts(catalog: SnapshotCatalog, secrets: Secrets) -> dict[str, tuple[HomeCopy, int]]:
     """Return each snapshot with the destination's list of deletions applied, and its number of deleted sessions."""
-    stored = StoredTombstones(catalog.store, catalog.series)
     snapshots = list(catalog.readable.values())
+    stored = StoredTombstones(catalog.store, catalog.series, is_wanted=_binding_in(catalog.store, secrets, snapshots))
     if not stored.tombstones:
         return {snapshot.name: (snapshot.copy, 0) for snapshot in snapshots}
     rewriter = SnapshotRewriter(catalog.store, secrets, stored.tombstones)
@@ -135,7 +164,7 @@ def _rows(store: ObjectStore, snapshot: StoredSnapshot) -> Iterator[tuple[bytes,
         yield from rows_in(piece)
 
 
-def _deletions_in(store: ObjectStore, snapshot: StoredSnapshot) -> dict[SessionId, Tombstone]:
+def _deletions_in(store: ObjectStore, snapshot: StoredSnapshot, binds: _Binds) -> dict[SessionId, Tombstone]:
     inventory = SessionInventory()
     deletions = dict[SessionId, bytes]()
     prefix = record_key(DELETIONS, ())
@@ -143,6 +172,7 @@ def _deletions_in(store: ObjectStore, snapshot: StoredSnapshot) -> dict[SessionI
         inventory.observe(key, value)
         if key.startswith(prefix) and isinstance(session := split_record_key(key)[1][0], bytes):
             deletions[SessionId(session)] = value
-    return {
+    tombstones = {
         session: Tombstone(signed, inventory.sessions.get(session, b""), 0) for session, signed in deletions.items()
     }
+    return {session: tombstone for session, tombstone in tombstones.items() if binds(session, tombstone)}

@@ -22,12 +22,15 @@ from node.backup.storage.workers import in_order
 from node.backup_destinations.repository import HomeCopy, ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
 from node.sessions import parts, summaries
+from node.sessions.deletions.authority import is_binding
 from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
 from node.sessions.index.catalog_rows import CATALOG
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import HOLDS, Row, opened_at
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Key
 from node.wallet.vault import Secrets
+from pipeline.proofs.deletion import read_deletion
 
 CACHED_BYTES: Final = 32 << 20
 _MOVED_ROWS: Final = tuple(record_key(table, ()) for table in (*parts.ANNOTATIONS.tables, DELETIONS))
@@ -68,6 +71,8 @@ class SnapshotRewriter:
         """The chunks and metadata archives of the deleted sessions."""
         self.inventory = SessionInventory()
         """All sessions of the surveyed snapshots."""
+        self.received = dict[SessionId, bytes]()
+        """The rows of RECEIVED of the deleted sessions."""
         self._openings = dict[SessionId, bytes]()
         self._surveys = dict[str, SnapshotSurvey]()
         self._cached = dict[str, bytes]()
@@ -132,10 +137,18 @@ class SnapshotRewriter:
             self.files[file] = session
         elif table == DELETING:
             self.files.update({value[at : at + 32]: session for at in range(0, len(value), 32)})
-        elif table == DELETIONS:
+        elif table == RECEIVED:
+            self.received[session] = value
+        elif table == DELETIONS and _is_same_signer(value, self.tombstones[session]):
             survey.deleted.add(session)
         elif table == HOLDS:
             survey.held.add(session)
+
+    def not_binding(self) -> set[SessionId]:
+        """Return the sessions that a surveyed snapshot has received, and whose tombstones are their recorders'."""
+        tombstones = self.tombstones
+        received = ((session, row) for session, row in self.received.items() if session in tombstones)
+        return {session for session, row in received if not is_binding(tombstones[session].deletion, row)}
 
     def deleted_files(self) -> list[Digest]:
         """Return the sealed files that are to be removed."""
@@ -253,6 +266,7 @@ class SnapshotRewriter:
 
         context = {record_key("manifests", (session,)): b"" for session in survey.closed | survey.deleted}
         context |= {record_key("sessions", (session,)): self._openings.get(session, b"") for session in survey.opened}
+        context |= {record_key(RECEIVED, (session,)): row for session, row in self.received.items()}
         stored = (
             (key[len(RECORD) :], value)
             for key, value in (context | dict(rows)).items()
@@ -261,6 +275,13 @@ class SnapshotRewriter:
         deletions = {session: tombstone.deletion for session, tombstone in self.tombstones.items()}
         erased = ((RECORD + key, value) for key, value in erase_rows(self._secrets.masters, deletions, stored).items())
         return {key: value for key, value in erased if key.startswith(_MOVED_ROWS)}
+
+
+def _is_same_signer(signed: bytes, tombstone: Tombstone) -> bool:
+    """Return False for the recorder's deletion of a session that never arrived, which the library's own replaces."""
+    with suppress(MalformedError):  # a survey may use empty tombstones
+        return read_deletion(signed).by == read_deletion(tombstone.deletion).by
+    return True
 
 
 def session_of(table: str, key: Key) -> SessionId | None:

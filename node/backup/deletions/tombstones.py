@@ -5,7 +5,7 @@ invalidates every machine's cached snapshots.
 """
 
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Annotated, ClassVar
 
@@ -18,6 +18,7 @@ from node.backup.storage.workers import in_order
 from node.backup_destinations.cache import DestinationCache
 from node.backup_destinations.repository import ObjectChangedError, SnapshotSeries, fetch_piece
 from node.objectstore.backends import ObjectStore
+from node.sessions.deletions.authority import has_never_arrived
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.received.rows import RECEIVED, read_received
 from node.store.reading import Reader
@@ -44,6 +45,8 @@ def local_tombstones(reader: Reader) -> dict[SessionId, Tombstone]:
     tombstones = {}
     for key, signed in reader.scan(DELETIONS):
         assert isinstance(key[0], bytes)
+        if has_never_arrived(reader.get, SessionId(key[0])):
+            continue
         try:
             opening = open_opening(unpack(Signed, reader.get("sessions", key) or b""))
             received = read_received(reader.get(RECEIVED, key))
@@ -66,9 +69,19 @@ def with_records(tombstone: Tombstone, session: SessionId, reader: Reader) -> To
 
 
 class StoredTombstones:
-    """The tombstones at a destination. With `known`, it fetches each list once and drops outdated cached snapshots."""
+    """The tombstones at a destination. With `known`, it fetches each list once and drops outdated cached snapshots.
 
-    def __init__(self, store: ObjectStore, series: list[SnapshotSeries], known: DestinationCache | None = None) -> None:
+    Those that `is_wanted` rejects are treated as absent.
+    """
+
+    def __init__(
+        self,
+        store: ObjectStore,
+        series: list[SnapshotSeries],
+        known: DestinationCache | None = None,
+        is_wanted: Callable[[SessionId, Tombstone], bool] = lambda _session, _tombstone: True,
+    ) -> None:
+        self._is_wanted = is_wanted
         self._store = store
         self._known = known
         self._sessions = {key_series: set[SessionId]() for key_series in series}
@@ -95,10 +108,12 @@ class StoredTombstones:
 
     def _remember(self, series: SnapshotSeries, content: bytes) -> None:
         for key, value in rows_in(content):
-            session = SessionId(key)
+            session, tombstone = SessionId(key), unpack(Tombstone, value)
+            if not self._is_wanted(session, tombstone):
+                continue
             self._sessions[series].add(session)
             if session not in self.tombstones or not self.tombstones[session].records:
-                self.tombstones[session] = unpack(Tombstone, value)
+                self.tombstones[session] = tombstone
 
     def has(self, series: SnapshotSeries, session: SessionId) -> bool:
         """Return whether a deletion is stored under one master key."""

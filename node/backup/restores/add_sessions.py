@@ -36,8 +36,8 @@ from node.exits import UnavailableError, explain_os_errors
 from node.home.data_directory import Home
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.deletions.authority import deleted_by_decision, never_arrived
 from node.sessions.deletions.deletion import SessionDeleter
-from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.entry_view import INDEX
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.read_home import open_for_reading
@@ -126,16 +126,16 @@ class _Addition:
             limit_missing_sessions(recognize(BackupPaths.of(self._home), self._secrets, self._store), ())
         return replace(result, chunks=self._fetched)
 
-    def _library(self) -> tuple[SessionInventory, set[SessionId]]:
-        """Return the sessions that the library has now, and the deleted ones among them."""
+    def _library(self) -> tuple[SessionInventory, set[SessionId], set[SessionId]]:
+        """Return the sessions that the library has now, the deleted ones, and those that have never arrived."""
         inventory = SessionInventory()
         if not has_store(self._home.store) and not self._home.redo.exists():
-            return inventory, set()
+            return inventory, set(), set()
         with open_for_reading(self._home.records) as reader:
             for session in sessions_in(reader, "sessions"):
                 manifest = reader.get("manifests", (session,))
                 inventory.sessions[session] = b"" if manifest is None else manifest_digest(manifest)
-            return inventory, sessions_in(reader, DELETIONS)
+            return inventory, deleted_by_decision(reader), never_arrived(reader)
 
     def _needed(self, catalog: SnapshotCatalog) -> Iterator[StoredSnapshot]:
         """Yield the newest snapshot, and each older one with sessions that the later ones lack."""
@@ -148,9 +148,9 @@ class _Addition:
 
     def _add_snapshot(self, snapshot: StoredSnapshot) -> None:
         result = self._result
-        library, deleted = self._library()
+        library, deleted, awaited = self._library()
         source = read_for_restore(self._store, self._secrets, snapshot.name)
-        rows = MissingRows(source.rows, library.sessions, self._home.network)
+        rows = MissingRows(source.rows, library.sessions.keys() - awaited, self._home.network)
         remedy = f"`lucid-node backup restore DIR --trial --snapshot {snapshot_id(snapshot.name)}` restores it apart"
         if not ((rows.deleted - deleted) & source.unconfirmed).isdisjoint(library.sessions):
             result.faults.append(f"{snapshot.title} is from a restored copy that deleted sessions you have: {remedy}")
@@ -168,7 +168,7 @@ class _Addition:
                 f"the anchors in {snapshot.title} are from another network and are left out: {remedy}"
             )
         receipt = self._remember(snapshot, rows, source.earlier)
-        self._fetch_recordings(rows, skipped=deleted | differing)
+        self._fetch_recordings(rows, skipped=deleted | differing | self._absent(rows))
         self._write_files(rows)
         self._import(rows)
         self._confirm(receipt, rows, skipped=differing)
@@ -186,7 +186,7 @@ class _Addition:
             append_only=self._append_only or known.destination.append_only,
             with_recordings=rows.with_recordings,
         )
-        present = receipt.present | (set(map(SessionId, rows.inventory.sessions)) - rows.deleted)
+        present = receipt.present | (set(map(SessionId, rows.inventory.sessions)) - rows.deleted - self._absent(rows))
         receipt = replace(receipt, present=present)
         write_receipt(paths, self._store, receipt)
         return receipt
@@ -199,6 +199,11 @@ class _Addition:
             complete = complete.intersection(rows.sessions)
         complete = receipt.complete | (complete - skipped - rows.deleted)
         write_receipt(BackupPaths.of(self._home), self._store, replace(receipt, complete=complete))
+
+    def _absent(self, rows: MissingRows) -> set[SessionId]:
+        """Return the sessions that had never arrived when the snapshot was made, and of which a chunk is not there."""
+        lacking = (session for file, session in rows.chunks.items() if self._locator.size(file) is None)
+        return rows.never_arrived.intersection(lacking) if rows.never_arrived else set()
 
     def _fetch_recordings(self, rows: MissingRows, *, skipped: set[SessionId]) -> None:
         wanted = [
@@ -249,5 +254,7 @@ class _Addition:
             file=pack_rows((name, pack_rows(group.items())) for name, group in groups),
         )
         added, deleted = set(imported["added"]), set(imported["deleted"])
-        self._result.added.extend(sorted(added - deleted - {session.hex() for session in rows.deleted}))
+        with open_for_reading(self._home.records) as reader:
+            unplayable = {session.hex() for session in rows.deleted | never_arrived(reader)}
+        self._result.added.extend(sorted(added - deleted - unplayable))
         self._result.deleted.extend(sorted(deleted - added))

@@ -12,9 +12,14 @@ from node.backup.storage.contents import rows_in, split_record_key
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import UsageError
+from node.sessions.deletions.authority import has_never_arrived
 from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.entry_view import INDEX
+from node.sessions.received.keeping import fill_session
+from node.sessions.received.playable import are_intact
 from node.sessions.received.rows import RECEIVED
+from node.sessions.records import load_one
 from node.store import ABSENT, CommitConflictError, Put
 
 
@@ -46,8 +51,26 @@ class RecordImportApi:
             raise UsageError(f"the file does not hold the records of a backup: {error}") from error
         await annotations.hold()
         deleted = await self._deletions.apply_remote_deletions()
+        added += [session.hex() for session in await self._fill() if session.hex() not in added]
         await self._deletions.finish()  # the backup may have the annotations of sessions that were deleted here
         return {"added": added, "deleted": [session.hex() for session in deleted]}
+
+    async def _fill(self) -> list[SessionId]:
+        """Complete the sessions that had never arrived and whose chunks are here now, and return them."""
+        library = self._deletions.library
+        store, filled = library.store, []
+        deleted = [SessionId(bytes(key[0])) async for key, _ in store.scan(DELETIONS)]  # type: ignore[arg-type]
+        for session in deleted:
+            if not has_never_arrived(store.peek, session):
+                continue
+            kept = await load_one(store, session, with_heads=False)
+            if kept is None:
+                continue
+            if await trio.to_thread.run_sync(are_intact, library.chunks, kept.opening, kept.chunks):
+                await fill_session(library, self._deletions.annotations, kept)
+                self._on_added(session)
+                filled.append(session)
+        return filled
 
     async def _add(self, session: SessionId, rows: bytes) -> bool:
         store = self._deletions.library.store
@@ -60,5 +83,6 @@ class RecordImportApi:
             await store.commit([row for row in changes if store.peek(row.table, row.key) is None])
         except CommitConflictError:  # the network has restored it meanwhile
             return False
+        await self._deletions.library.note_returned(session)
         self._on_added(session)
         return True

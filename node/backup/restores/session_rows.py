@@ -14,10 +14,12 @@ from node.backup.storage.inventory import END, WITH_RECORDINGS, SessionInventory
 from node.backup_destinations.destination import Destination, parse_destinations
 from node.backup_destinations.registry import NAMED_DESTINATIONS
 from node.sessions import parts
+from node.sessions.deletions.authority import is_binding
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.entry_view import INDEX
 from node.sessions.onchain.former_rows import FORMER
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import Row
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 
@@ -40,7 +42,8 @@ class MissingRows:
         self.sessions = defaultdict[SessionId, MissingSession](MissingSession)
         self.index = Rows()
         self.inventory = SessionInventory()
-        self.deleted = set[SessionId]()
+        self._deletions = dict[SessionId, bytes]()
+        self._received = dict[SessionId, bytes]()
         self.chunks = dict[Digest, SessionId]()
         """The chunks of all sessions, since the library may have a session's records without its recording."""
         self.destinations = list[Destination]()
@@ -59,6 +62,9 @@ class MissingRows:
                 self._add_record(key, value)
             elif key == END:
                 self.with_recordings = value == WITH_RECORDINGS
+        self.deleted = {one for one, signed in self._deletions.items() if is_binding(signed, self._received.get(one))}
+        self.never_arrived = self._deletions.keys() - self.deleted
+        self.inventory.sessions |= dict.fromkeys(self.never_arrived, b"")  # an older snapshot may have more of them
         for file, key, value in self._of_sealed_files:
             self._keep(self._owners.get(file), key, value)
         for session in [*self.sessions]:
@@ -90,7 +96,9 @@ class MissingRows:
         elif table in parts.RECORDS.tables and session is not None:
             self._keep(session, encoded, value)
             if table == DELETIONS:
-                self.deleted.add(session)
+                self._deletions[session] = value
+            elif table == RECEIVED:
+                self._received[session] = value
             elif table == "chunks":
                 file = unpack(Row, value).chunk.file
                 self.chunks[file] = self._owners[file] = session

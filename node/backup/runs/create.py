@@ -51,6 +51,7 @@ from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, DestinationFullError, ObjectNotFoundError
 from node.objectstore.versions import UNTIL_EXPIRED
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.id_prefix import name_sessions
 from node.sessions.read_home import is_outdated, open_for_reading
 from node.sessions.records import sessions_in, sessions_missing_records
 from node.store.integrity import RECOVER_HINT
@@ -359,6 +360,7 @@ def _collect(run: _Run, listed: _Listed, stack: ExitStack) -> _Collected:
         recordings.write_metadata_archives(uploader.listing_writer(archives))
     if elsewhere := frozenset(run.deleted.intersection(inventory.sessions) - sessions_in(reader, DELETIONS)):
         warnings.append(describe_deleted_elsewhere(run.store.title, elsewhere))
+    faults += _reopen_never_arrived(run, inventory, recordings)
     if listed.with_recordings:
         faults += recordings.storage_faults()
     if recordings.only_there:
@@ -403,6 +405,17 @@ def _reopen_broken(reader: Reader | None, inventory: SessionInventory, recording
         inventory.sessions[session] = b""  # as if open, so that no snapshot with all its records is pruned
         recordings.faults.add(f"records of session {session.hex()} are lost: restore an earlier snapshot")
     return broken
+
+
+def _reopen_never_arrived(run: _Run, inventory: SessionInventory, recordings: RecordingBackup) -> list[str]:
+    """Report the sessions that never arrived here, and whose recordings the destination has."""
+    found = [session for session, is_whole in recordings.find_never_arrived().items() if is_whole]
+    for session in found:
+        inventory.sessions[session] = b""  # as if open, so that no snapshot in which it can be played is pruned
+    if not found:
+        return []
+    command = f"`lucid-node backup add-sessions --from {shell_word(run.store.title)}`"
+    return [f"{run.store.title} has the recording of {name_sessions(found)}, which this node lacks: {command} adds it"]
 
 
 def _store(run: _Run, listed: _Listed, collected: _Collected, progress: ProgressCallback) -> _Stored:
@@ -582,8 +595,10 @@ def _record(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored, 
         run.at,
         append_only=run.options.append_only,
         with_recordings=listed.with_recordings,
-        complete=inventory.closed().difference(recordings.incomplete, run.eraser.deleted()),
-        present=stored.present - run.eraser.erased,
+        complete=inventory.closed().difference(recordings.incomplete, recordings.never_arrived, run.eraser.deleted()),
+        present=stored.present
+        - run.eraser.erased
+        - recordings.never_arrived.difference(recordings.find_never_arrived()),
         deleted_elsewhere=collected.deleted_elsewhere,
     )
     registry.write_receipt(run.source.paths, run.store, receipt)
@@ -597,7 +612,8 @@ def _record(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored, 
     faults = (*collected.faults, *pruned.faults, *recordings.faults.messages())
     if not faults and (listed.with_recordings or not unrepaired):
         save_check(known.state, known.key, None)
-    closed = len(inventory.closed() - run.deleted)
+    without_recording = run.deleted | recordings.never_arrived
+    closed = len(inventory.closed() - without_recording)
     return BackupResult(
         stored.copy,
         stored.name,
@@ -607,7 +623,7 @@ def _record(run: _Run, listed: _Listed, collected: _Collected, stored: _Stored, 
         faults=faults,
         warnings=(*collected.warnings, *stored.warnings, *pruned.warnings),
         closed=closed,
-        unfinished=len(inventory.sessions.keys() - run.deleted - collected.broken) - closed,
+        unfinished=len(inventory.sessions.keys() - without_recording - collected.broken) - closed,
         destination=known.destination,
         only_there=tuple(pruned.only_there),
     )

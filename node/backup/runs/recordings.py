@@ -22,6 +22,7 @@ from node.home import mounts
 from node.home.layout import Journals
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
+from node.sessions.deletions.authority import never_arrived
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import Row
@@ -82,6 +83,8 @@ class RecordingBackup:
         self.stored = stored
         self._series, *self._former = stored
         self._deleted = deleted
+        self.never_arrived = never_arrived(reader) - deleted
+        self._skipped = deleted | self.never_arrived
         self._chunk_files = DigestTable()
         self._pending = list[bytes]()
         """Sessions with chunks to upload. Their rows are read again, so that no list of chunks is in memory."""
@@ -149,7 +152,7 @@ class RecordingBackup:
                 )
                 continue
             self._chunk_files.put(chunk.file)
-            if session in self._deleted or session not in sessions:
+            if session in self._skipped or session not in sessions:
                 continue
             is_current = self._is_stored(self._series, chunk)
             is_there = is_current or any(self._is_stored(series, chunk) for series in self._former)
@@ -263,11 +266,20 @@ class RecordingBackup:
             for series, table in self.stored.items()
         )
 
+    def find_never_arrived(self) -> dict[SessionId, bool]:
+        """Return the sessions that never arrived here and have chunks at the destination, and whether all are there."""
+        found = dict[SessionId, bool]()
+        for session in sorted(self.never_arrived):
+            chunks = (chunk for _, chunk in self._chunks([session]) if chunk is not None)
+            if any(stored := [any(self._is_stored(series, chunk) for series in self.stored) for chunk in chunks]):
+                found[session] = all(stored)
+        return found
+
     def stored_under(self, series: SnapshotSeries) -> Iterator[Chunk]:
         """Yield this node's chunks that are backed up under one master key, except those of deleted sessions."""
         if len(table := self.stored[series]):
             for session, chunk in self._chunks():
-                if chunk is not None and session not in self._deleted and series.chunk_id(chunk.file) in table:
+                if chunk is not None and session not in self._skipped and series.chunk_id(chunk.file) in table:
                     yield chunk
 
     def is_current(self, chunk: Chunk) -> bool:

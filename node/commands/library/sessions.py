@@ -184,6 +184,8 @@ def _origin_lines(row: ListedSession) -> Iterator[str]:
             what = "it before it arrived" if row["deletion"] == gone else "the original"
             why = f": {gone['reason']}" if gone["reason"] else ""
             yield f"  its recorder deleted {what}, at {format_local_time(gone['at'])}{why}"
+            if row["deletion"] == gone:
+                yield "  never arrived: `backup add-sessions` or `import` can still add its recording"
     if row["chunks"] is None and (where := row["stored_on"]) is not None:
         length = "" if where["length_ms"] is None else f", {clock(where['length_ms'] / 1000)} long"
         place = "stored" if "recorder" in where else "recorded"

@@ -57,6 +57,8 @@ def _details(row: CounterpartStatus) -> Iterator[str]:
         yield f"  PROBLEM  {row['problem']}"
     if row["their_problem"]:
         yield f"  it says  {row['their_problem']}"
+    if row["warning"]:
+        yield f"  WARNING  {row['warning']}"
 
 
 def _warn_if_not_running(home: Home, console: Console) -> None:
@@ -71,7 +73,9 @@ def _add(args: argparse.Namespace, home: Home, side: Side, console: Console) -> 
     request = LinkRequest(
         args.key, args.name, args.location, args.limit, args.keys_file or "", b"", args.region, args.addressing
     )
-    link = add_link(home, side, request)
+    link, warnings = add_link(home, side, request)
+    for warning in warnings:
+        console.warn(warning)
     for finding in check_units(home):  # a service may use only the directories that it was installed with
         console.warn(finding.mend)
     console.result({"name": link.name, "key": link.key, "location": link.location, "limit": link.limit})
@@ -106,7 +110,7 @@ def accept(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Queue earlier sessions if any are named, and deliver now. Exit with 1 if something cannot be delivered."""
-    from node.sessions.archive.manage import earlier_sessions, find_link, queue_sessions
+    from node.sessions.archive.manage import close_interrupted_sessions, earlier_sessions, find_link, queue_sessions
     from node.sessions.archive.sending import deliver
 
     home.check()
@@ -125,8 +129,10 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
             return NO
         queue_sessions(home, key, chosen)
         console.log_sessions(session.hex() for session in chosen)
+    caller = NodeCaller(home, args.passphrase_file)
+    close_interrupted_sessions(caller)
     with progress_lines(console) as progress:
-        results = deliver(NodeCaller(home, args.passphrase_file), progress=partial(progress, "sent"))
+        results = deliver(caller, progress=partial(progress, "sent"))
     return _print_round(results, console, "delivered", "waiting for its receipt")
 
 
@@ -154,21 +160,32 @@ def _print_round(results: "list[RoundResult]", console: Console, done: str, wait
 
 def remove(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Stop delivering to an archive, or collecting from a source."""
-    from node.sessions.archive.manage import find_link, remove_link
+    from node.sessions.archive.manage import find_link
+    from node.sessions.archive.removal import collect_last, remove_link
 
     side, key = find_link(home, args.name)
     owed = len(ArchiveLinks(home.archive).sessions("owed", key)) if side == "to" else 0
+    last = collect_last(NodeCaller(home, args.passphrase_file), key) if side == "from" else None
+    question = ""
     if owed:
-        waiting = format_count(owed, "undelivered recording")
-        question = f"Remove the archive, although retention may then delete {waiting}?"
-        if not console.confirm(question, "nothing was changed", yes=args.yes):
-            return NO
+        question = (
+            f"Remove the archive, although retention may then delete {format_count(owed, 'undelivered recording')}?"
+        )
+    if last is not None and last.problem:
+        console.warn(f"{args.name}: {last.problem}")
+    if last is not None and last.is_unfinished:
+        question = f"Remove {args.name}, although deliveries of it are left in the drop?"
+    if question and not console.confirm(question, "nothing was changed", yes=args.yes):
+        return NO
     obstacle = remove_link(home, side, key)
     console.say(f"Removed {args.name}. The recordings that were delivered stay in the archive.")
     if owed:
         console.warn(
             f"it never confirmed {format_count(owed, 'recording')}: adding it again under its name delivers them"
         )
+    if last is not None and last.problem:
+        again = f"lucid-node archive accept NAME {key} --from PLACE"
+        console.warn(f"its last deliveries may not have been collected: `{again}` takes them later")
     if obstacle:
         console.warn(f"this node's encrypted files may still be in the drop: {obstacle}")
     console.result({"key": key, "drop_cleared": not obstacle})
@@ -266,7 +283,8 @@ def _define_collect(parser: CommandParser) -> None:
 def _define_remove(parser: CommandParser) -> None:
     parser.describe(
         logged(remove),
-        "Delivered recordings stay in the archive. On a workstation, retention no longer waits for it.",
+        "Delivered recordings stay in the archive, which first collects what waits in the drop. On a workstation, "
+        "retention no longer waits for it.",
         examples=["lucid-node archive remove ann"],
     )
     parser.add_argument("name", metavar="NAME", help="its name or key, as `lucid-node archive status` shows them")

@@ -1,9 +1,12 @@
-"""The archive's round: import each parcel that has arrived completely, and only then sign its receipt."""
+"""The archive's round: import each parcel that has arrived completely, and sign what can be played of it then."""
 
 from collections import Counter
 from collections.abc import Callable
-from functools import cache
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache, partial
 
+from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Millis, SessionId
 from consensus.records import pack, unpack
 from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
@@ -14,28 +17,43 @@ from node.sessions.archive.drop import (
     PARCELS,
     RECEIPT_DOMAIN,
     RECEIPTS,
+    REPORT,
+    TALLY,
     DeliveryReceipt,
     DropAccess,
+    DropReport,
+    DropTally,
     Parcel,
     receipt_name,
 )
+from node.sessions.archive.labels import follow_label
 from node.sessions.archive.links import Counterpart
-from node.sessions.archive.rounds import RoundResult, join_problems, run_rounds
+from node.sessions.archive.notices import open_erasure, publish_notices
+from node.sessions.archive.rounds import RoundResult, join_problems, run_rounds, stored_row
 from node.sessions.archive.sending import HEARTBEAT_MS
 from node.sessions.archive.status import source_totals
+from node.sessions.calls import APPLY_DELETION, ApplyDeletionArguments
+from node.sessions.deletions.authority import own_deletion
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.received.intake import (
     IncomingSession,
     NoRecordingError,
+    OtherVersionError,
     RemovedSessionError,
+    ShorterVersionError,
     has_session,
     take_in,
     verify_records,
 )
+from node.sessions.received.playable import is_playable
+from node.sessions.received.rows import RECEIVED, read_received
 from node.text.console import format_count, size
 from pipeline.clock import wall_ms
 from pipeline.proofs.archive import DELETION, entries
 from pipeline.proofs.bundle import Verdict
+from pipeline.proofs.deletion import verify_deletion
 from pipeline.proofs.handover_record import Recipient
 from pipeline.proofs.manifest import Chunk, Signed
 
@@ -48,14 +66,22 @@ def collect(
     caller: NodeCaller,
     now: Callable[[], Millis] = wall_ms,
     progress: Callable[[int, int], None] = lambda _done, _total: None,
+    only: str | None = None,
 ) -> list[RoundResult]:
-    """Run a round with every source. Blocks; raises CommandError."""
+    """Run a round with every source, or with `only` the one of a key. Blocks; raises CommandError."""
 
     @cache
     def used() -> Counter[str]:
         return Counter({key: totals.size for key, totals in source_totals(caller.home).items()})
 
-    return run_rounds(caller, "from", now, lambda link, drop: _Collection(caller, link, drop, used, progress).run(now))
+    request = LocalSessions.of(caller.home).links.collection_request
+    is_requested = request.exists()
+    results = run_rounds(
+        caller, "from", now, lambda link, drop: _Collection(caller, link, drop, used, progress).run(now), only
+    )
+    if is_requested:
+        request.unlink(missing_ok=True)
+    return results
 
 
 class _Collection:
@@ -70,6 +96,8 @@ class _Collection:
         progress: Callable[[int, int], None],
     ) -> None:
         self._caller = caller
+        self._local = LocalSessions.of(caller.home)
+        self._get = partial(stored_row, self._local)
         self._link = link
         self._drop = drop
         self._used = used
@@ -78,31 +106,64 @@ class _Collection:
         self._damaged = list[str]()
 
     def run(self, now: Callable[[], Millis]) -> RoundResult:
-        drop = self._drop
-        parcels = {receipt_name(name): name for name in sorted(drop.theirs) if name.startswith(PARCELS)}
-        for name in [name for name in drop.ours if name.startswith(RECEIPTS) and name not in parcels]:
-            drop.remove(name)
+        drop, links, key = self._drop, self._local.links, self._link.key
+        installation = self._installation(now())
+        report = drop.record(DropReport, REPORT, own=True)
+        is_restored = report is not None and report.installation != installation
+        parcels = {receipt_name(name): name for name in drop.names(PARCELS)}
+        for name in drop.names(RECEIPTS, own=True):
+            if is_restored or name not in parcels or not self._is_still_true(name):
+                drop.remove(name)
+        unanswered = {receipt: name for receipt, name in parcels.items() if receipt not in drop.ours}
+        count_round = cache(lambda: self._count_round(now()))
+        if TALLY not in drop.ours:
+            count_round()
         problems, incomplete = list[str](), 0
-        for receipt, name in parcels.items():
+        for receipt, name in unanswered.items():
             try:
-                if not self._is_answered(receipt):
-                    self._answer(receipt, self._take(name))
+                answer = self._take(name)
+                count_round()
+                self._answer(receipt, answer)
             except _IncompleteError:
                 incomplete += 1
             except CommandError as error:
                 problems.append(str(error))
         if incomplete:
             problems.append(f"{format_count(incomplete, 'delivery has', 'deliveries have')} not arrived completely yet")
-        drop.report(now(), join_problems(problems), self._damaged, HEARTBEAT_MS, self._caller.home.keys_since())
+        waiting = sum(receipt not in drop.ours for receipt in unanswered)
+        links.save_round("from", key, replace(links.last_round("from", key), waiting=waiting), now())
+        drop.report(now(), join_problems(problems), self._damaged, HEARTBEAT_MS, installation)
+        publish_notices(self._caller, key, drop, count_round)
         return RoundResult(self._link.name, tuple(self._added), incomplete, join_problems(problems))
 
-    def _is_answered(self, name: str) -> bool:
-        """Return whether an intact receipt is in the drop, and is still true. A restore may have undone it."""
+    def _installation(self, now: Millis) -> int:
+        """Return a number that changes when this archive is restored, or when an earlier copy of it is put back."""
+        links, key = self._local.links, self._link.key
+        last, tally = links.last_round("from", key), self._drop.record(DropTally, TALLY, own=True)
+        if tally is not None and tally.rounds > last.tally:
+            last = replace(last, tally=tally.rounds, rolled_back=now)
+            links.save_round("from", key, last, now)
+        return max(self._caller.home.keys_since(), last.rolled_back)
+
+    def _count_round(self, now: Millis) -> None:
+        """Raise the tally, first on this disk, so that a power cut does not look like a restore."""
+        links, key = self._local.links, self._link.key
+        last = links.last_round("from", key)
+        links.save_round("from", key, replace(last, tally=last.tally + 1), now)
+        self._drop.put(TALLY, pack(DropTally(last.tally + 1)))
+
+    def _is_still_true(self, name: str) -> bool:
+        """Return whether a receipt in the drop is intact, and nothing is known to have changed since."""
         signed = self._drop.record(Signed, name, own=True)
         if signed is None:
             return False
         receipt = unpack(DeliveryReceipt, signed.body)
-        return not (receipt.has_recording or receipt.is_deleted) or has_session(self._caller, receipt.session)
+        if (receipt.has_recording or receipt.is_deleted) and not has_session(self._caller, receipt.session):
+            return False
+        is_news = self._local.links.marker("news", self._link.key, receipt.session).exists()
+        if receipt.has_recording and is_news:
+            return is_playable(self._local, self._caller.unlock(), receipt.session)
+        return not receipt.is_deleted or self._get(DELETIONS, (receipt.session,)) is not None
 
     def _answer(self, name: str, receipt: DeliveryReceipt) -> None:
         body = pack(receipt)
@@ -120,35 +181,72 @@ class _Collection:
         assert verdict.opening is not None
         session = verdict.opening.session
         try:
-            has_recording = self._import(parcel, verdict)
-        except RemovedSessionError:
-            return DeliveryReceipt(session, parcel.request, parcel.proofs, has_recording=False, is_deleted=True)
+            self._import(parcel, verdict)
+            return self._receipt(parcel, verdict)
         except _IncompleteError:
             raise
         except CommandError as error:
             raise CheckFailedError(f"session {session.hex()[:12]} was refused: {error}") from error
-        is_deleted = not has_recording and verdict.deletion is not None
-        return DeliveryReceipt(session, parcel.request, parcel.proofs, has_recording, is_deleted)
 
-    def _import(self, parcel: Parcel, verdict: Verdict) -> bool:
-        """Import a verified parcel, and return whether the library has its recording."""
+    def _receipt(self, parcel: Parcel, verdict: Verdict) -> DeliveryReceipt:
+        """Return what the library has of a parcel's session now. Raises CheckFailedError if it should have more."""
+        assert verdict.opening is not None
+        session, links, key = verdict.opening.session, self._local.links, self._link.key
+        is_doubted = parcel.has_recording or links.marker("news", key, session).exists()
+        has_recording = is_playable(self._local, self._caller.unlock(), session, read_offloaded=is_doubted)
+        is_erased = own_deletion(self._get, session) is not None
+        if parcel.has_recording and not (has_recording or is_erased):
+            raise CheckFailedError("the library's copy cannot be played, and this delivery does not repair it")
+        if has_recording and parcel.label:
+            follow_label(self._caller, key, session, parcel.label)
+        origin = read_received(self._get(RECEIVED, (session,)))
+        has_forgotten = origin is not None and bool(origin.source_deletion) and verdict.deletion is None
+        if has_forgotten or (is_erased and not parcel.erasure):
+            links.mark("news", key, session)
+        has_only_records = verdict.deletion is not None and self._get(DELETIONS, (session,)) is not None
+        return DeliveryReceipt(session, parcel.request, parcel.proofs, has_recording, is_erased or has_only_records)
+
+    def _import(self, parcel: Parcel, verdict: Verdict) -> None:
+        """Add to the library what it lacks of a verified parcel, unless it has decided against that."""
         assert verdict.opening is not None
         session, holder = verdict.opening.session, self._holder(verdict)
+        erasure = self._returned_deletion(parcel, verdict, holder)
+        if own_deletion(self._get, session) is not None:
+            return
         needed = self._arrived_bytes(parcel, verdict)
         deletion = b"".join(entry.data for entry in entries(memoryview(parcel.bundle)) if entry.name == DELETION)
-        read = self._read if parcel.has_recording else None
-        incoming = IncomingSession(verdict, holder, read, parcel.network_file, parcel.label, deletion)
+        read = self._read if parcel.has_recording and not erasure else None
+        incoming = IncomingSession(verdict, holder, read, parcel.network_file, parcel.label, deletion, erasure)
         try:
             outcome = take_in(self._caller, incoming, self._progress, lambda: self._check_space(needed)).outcome
-        except NoRecordingError:
-            return False
+        except (NoRecordingError, RemovedSessionError):
+            return
+        except OtherVersionError as error:
+            if parcel.has_recording and not isinstance(error, ShorterVersionError):
+                raise
+            self._log("other version", session)
+            return
         is_new = outcome == "added"
         if is_new or (deletion and outcome == "updated"):
-            self._log("source deleted" if deletion else "receive", session)
+            self._log("source deleted" if deletion else "delete" if erasure else "receive", session)
         if is_new:
             self._used()[self._link.key] += needed
-            self._added += [session] if parcel.has_recording else []
-        return parcel.has_recording or not is_new
+            self._added += [] if read is None else [session]
+
+    def _returned_deletion(self, parcel: Parcel, verdict: Verdict, holder: Recipient) -> bytes:
+        """Apply this archive's deletion in a parcel. Return it instead if the library lacks the session's records."""
+        assert verdict.opening is not None
+        assert verdict.manifest is not None
+        session = verdict.opening.session
+        if not (signed := open_erasure(self._caller.unlock(), session, parcel.erasure)):
+            return b""
+        if has_session(self._caller, session):
+            self._caller.ask(APPLY_DELETION, ApplyDeletionArguments(deletion=signed.hex()))
+            return b""
+        with suppress(MalformedError):  # it is about another version of the session
+            verify_deletion(signed, verdict.opening, verdict.manifest, holder.key)
+            return signed
+        return b""
 
     def _holder(self, verdict: Verdict) -> Recipient:
         """Return the session's secret as it is sealed for this archive, if the source has recorded the session."""

@@ -7,6 +7,9 @@
     workstation's prefix   chunks/NAME     a sealed chunk, whose header would otherwise show its session
                            parcels/NAME    Parcel, written after its chunks
     archive's prefix       receipts/NAME   Signed{DeliveryReceipt} for the parcel of that name
+                           notices/NAME    Notice
+                           tally           DropTally
+    workstation's prefix   notices/NAME    empty: it has stored the notice of that name
     both                   report          DropReport
 
 Names are keyed hashes. Each side writes and removes only below its own prefix, so two users can share a directory, and
@@ -17,14 +20,16 @@ import re
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
 
 from blake3 import blake3
 
-from consensus.encoding import MalformedError
+from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, SessionId
-from consensus.records import Most, Size, pack, unpack
+from consensus.records import Added, Most, Size, pack, unpack
 from consensus.signing import KeyPair
+from node.home import disks
 from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore, store_at
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
@@ -37,14 +42,16 @@ RECEIPT_DOMAIN: Final = "delivery-receipt"
 CHUNKS: Final = "chunks"
 PARCELS: Final = "parcels"
 RECEIPTS: Final = "receipts"
+NOTICES: Final = "notices"
 REPORT: Final = "report"
+TALLY: Final = "tally"
 PARCEL_BYTES_MAX: Final = 256 << 20
 """The size of a session's records and proofs in the drop. A larger object is not read."""
 _SMALL_BYTES: Final = 64 << 10
 """The same for receipts and reports."""
 _LISTED: Final = 100
 _PROBLEM_CHARACTERS: Final = 2000
-_NAME: Final = re.compile(r"report|(?:chunks|parcels|receipts)/[0-9a-f]{32}")
+_NAME: Final = re.compile(r"report|tally|(?:chunks|parcels|receipts|notices)/[0-9a-f]{32}")
 _Record = TypeVar("_Record")
 
 
@@ -62,20 +69,44 @@ class Parcel:
     request: int
     """A number that distinguishes this delivery of the recording from an earlier one, or 0."""
     proofs: Annotated[Digest, Size(32)]
-    """Changes with its anchors, timestamps and deletion."""
+    """Changes with its anchors, timestamps, deletion and label."""
+    erasure: Annotated[bytes, Most(8192), Added()] = b""
+    """That of the archive's notice, if it has deleted the session."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeliveryReceipt:
-    """An archive's statement that it has verified a parcel, and has it on disk."""
+    """An archive's statement that it has verified a parcel, and what it has of that session."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
     request: int
     proofs: Annotated[Digest, Size(32)]
     has_recording: bool
+    """Whether the archive can play the session."""
     is_deleted: bool = False
-    """Whether the archive has the session as deleted, and so does not take it again."""
+    """Whether the archive has only the records, because it or the recorder has deleted the session."""
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """An archive's news of a session. It confirms nothing: it makes the workstation ask."""
+
+    VERSION: ClassVar = 1
+    session: Annotated[SessionId, Size(32)]
+    has_recording: bool
+    erasure: Annotated[bytes, Most(8192)]
+    """The archive's signed deletion, sealed so that only the archive can read its reason, or empty."""
+    source_deletion: Annotated[bytes, Most(4096)]
+    """The workstation's own signed deletion, or empty."""
+
+
+@dataclass(frozen=True, slots=True)
+class DropTally:
+    """A count that only grows. An archive whose data directory has a lower one has lost what it has confirmed since."""
+
+    VERSION: ClassVar = 1
+    rounds: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,20 +157,30 @@ class DropAccess:
         """Return the name of the workstation's object about something."""
         return f"{kind}/{blake3(subject, key=self._name_key).hexdigest(length=16)}"
 
+    def parcel_name(self, session: SessionId, request: int, proofs: Digest, question: int) -> str:
+        """Return a parcel's name. A new `question` changes it, so that no earlier receipt passes for the answer."""
+        return self.name(PARCELS, encode([session, request, proofs, *([question] if question else [])]))
+
     def put(self, name: str, content: bytes) -> None:
         """Write an object durably."""
         self._store.put(f"{self._ours.prefix}/{name}", self._ours.key.seal(content, name.encode()))
         self.ours[name] = len(content)
 
     def remove(self, name: str) -> None:
-        """Remove one of this side's objects."""
-        self._store.remove(f"{self._ours.prefix}/{name}")
-        del self.ours[name]
+        """Remove one of this side's objects, if it is there."""
+        if name in self.ours:
+            self._store.remove(f"{self._ours.prefix}/{name}")
+            del self.ours[name]
 
-    def remove_leftovers(self) -> None:
-        """Remove what an interrupted write has left. The caller makes sure that no other round runs."""
+    def repair(self) -> None:
+        """Remove or complete what an interrupted write has left. The caller makes sure that no other round runs."""
         if isinstance(self._store, DirectoryObjectStore):
             self._store.remove_leftovers(self._ours.prefix)
+            self._store.share_again(self._ours.prefix)
+
+    def names(self, kind: str, *, own: bool = False) -> list[str]:
+        """Return the names of the other side's objects of one kind, or with `own`, of this side's."""
+        return sorted(name for name in (self.ours if own else self.theirs) if name.startswith(f"{kind}/"))
 
     def get(self, name: str, most: int, *, own: bool = False) -> bytes | None:
         """Return an object of the other side, or None if it is absent, too large, cut short or changed."""
@@ -173,6 +214,13 @@ def receipt_name(parcel: str) -> str:
     return RECEIPTS + parcel.removeprefix(PARCELS)
 
 
+def is_separate(home: Home, store: ObjectStore) -> bool:
+    """Return whether a drop is a directory on a disk or share that could be absent from its mount point."""
+    return isinstance(store, DirectoryObjectStore) and not any(
+        disks.is_same_disk(store.root, path) for path in (home.path, Path("/"))
+    )
+
+
 @contextmanager
 def open_store(home: Home, link: Counterpart) -> Iterator[ObjectStore]:
     """Open the place of a link's drop. A remote bucket is reached through tor, like a backup. Raises CommandError."""
@@ -185,6 +233,7 @@ def open_store(home: Home, link: Counterpart) -> Iterator[ObjectStore]:
             lambda: stack.enter_context(open_exit_socks(home, home.config(), lambda _progress: None)),
             region=link.region,
             addressing=link.addressing,
+            object_bytes_max=PARCEL_BYTES_MAX + RecordKey.OVERHEAD,
         )
         if isinstance(store, DirectoryObjectStore):
             store = DirectoryObjectStore(store.root, is_shared=True)

@@ -3,13 +3,25 @@
     archive/to/KEY                  an archive that this node delivers to (Counterpart)
     archive/former/KEY              one that was removed, but may still have sessions
     archive/from/KEY                a workstation that this node collects from (Counterpart)
-    archive/owed/KEY/SESSION        empty: the archive has not confirmed this recording
-    archive/changed/KEY/SESSION     empty: the session may have new anchors, timestamps or a deletion
-    archive/delivered/KEY/SESSION   the digest of the proofs that the archive has confirmed, or DELETED_THERE
     archive/rounds/SIDE-KEY         how the last round ended (Round)
     archive/keys/SIDE-KEY           a bucket's credentials that were entered in the web UI
+    archive/versioned/KEY           the drops of a link, also former ones, that keep removed objects: one per line
 
-A round reads only "owed" and "changed", so its cost does not grow with the history.
+On a workstation, with the key of an archive:
+
+    archive/owed/KEY/SESSION        empty: the archive has not confirmed this recording
+    archive/changed/KEY/SESSION     empty: the session may have new anchors, timestamps, a new label or a deletion
+    archive/asked/KEY/SESSION       empty: the archive is to say again what it has of the session
+    archive/delivered/KEY/SESSION   the digest of the proofs that the archive has confirmed, or a word: LOST_THERE, …
+    archive/erased/KEY/SESSION      the archive's deletion, sealed for itself, which it gets back after a restore
+    archive/undone/KEY/SESSION      this node's deletion, which a restore has undone and the archive has returned
+
+On an archive, with the key of a source:
+
+    archive/news/KEY/SESSION        empty: the source is to be told that the session was deleted, lost or found
+    archive/labelled/KEY/SESSION    the digest of the last label that came from the source
+
+A round lists only the queues that its work empties, so its cost does not grow with the history.
 """
 
 import json
@@ -20,15 +32,22 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final, Literal, TypeVar
 
+from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.exits import explain_os_errors
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
+from node.sessions.received.rows import read_received
 from pipeline import durable
 
 Side = Literal["to", "from"]
-Queue = Literal["owed", "changed", "delivered"]
+Queue = Literal["owed", "changed", "asked", "delivered", "erased", "undone", "news", "labelled"]
 DeliveryState = Literal["unconfirmed", "delivered", "deleted"]
 DELETED_THERE: Final = b"deleted"
+LOST_THERE: Final = b"lost"
+"""The archive has had the recording, and cannot play it."""
+IN_DOUBT: Final = b"in doubt"
+"""The archive has confirmed the recording, but has been restored or has reported damage since."""
+_DIGEST_BYTES: Final = 32
 _ID: Final = re.compile("[0-9a-f]{64}")
 
 
@@ -65,6 +84,16 @@ class Round:
     """Where this node writes in the drop, so that its removal needs no keys."""
     scanned: str = ""
     """The network and the installation for which all sessions were last compared with the queues."""
+    labels: str = ""
+    """The state of the session index when its labels were last compared with the delivered ones."""
+    waiting: int = 0
+    """The recordings in the drop that the archive has not taken; on a workstation, only those that no queue has."""
+    tally: int = 0
+    """On an archive, the number of rounds that have answered something. The drop has it too."""
+    rolled_back: int = 0
+    """When the drop last had a higher tally, because an earlier copy of the data directory had been put back."""
+    is_separate: bool = False
+    """Whether the drop is a directory on a disk or share of its own."""
 
 
 _Record = TypeVar("_Record", Counterpart, Round)
@@ -137,9 +166,26 @@ class ArchiveLinks:
                     return link.name
         return key[:12]
 
+    @property
+    def collection_request(self) -> Path:
+        """The file that makes a running node collect now, and that it removes afterwards."""
+        return self.path / "from" / "collect-now"
+
     def keys_file(self, side: Side, key: str) -> Path:
         """Return where the web UI stores the credentials of a link's bucket."""
         return self.path / "keys" / f"{side}-{key}"
+
+    def note_versioning(self, link: Counterpart) -> None:
+        """Record that a link's drop keeps removed objects. That stays true after the link has ended or moved."""
+        known = [location for key, location in self.versioned_drops() if key == link.key]
+        if link.location not in known:
+            _write(self.path / "versioned" / link.key, "".join(f"{one}\n" for one in (*known, link.location)).encode())
+
+    def versioned_drops(self) -> list[tuple[str, str]]:
+        """Return the key and the location of each drop that `note_versioning` has recorded."""
+        folder = self.path / "versioned"
+        texts = {key: (folder / key).read_text(encoding="utf-8", errors="replace") for key in _ids_in(folder)}
+        return [(key, location) for key, text in texts.items() for location in text.splitlines()]
 
     def last_round(self, side: Side, key: str) -> Round:
         """Return how the last round with a link ended."""
@@ -184,28 +230,81 @@ class ArchiveLinks:
             if self.marker("delivered", key, session).exists():
                 self.mark("changed", key, session)
 
+    def note_found(self, session: SessionId, started: int) -> None:
+        """Queue an own recording that has come back from a backup, and that the queues may not know."""
+        for link in self.readable("to"):
+            if self.marker("delivered", link.key, session).exists():
+                self.mark("asked", link.key, session)
+            elif started >= link.since:
+                self.mark("owed", link.key, session)
+
+    def note_news(self, session: SessionId, received: bytes | None) -> str | None:
+        """Have a session's source told what has become of it, given its row of RECEIVED. Return that source, if any."""
+        with suppress(MalformedError):  # `scrub` reports it
+            if (origin := read_received(received)) and (self.path / "from" / origin.recorder.hex()).exists():
+                self.mark("news", origin.recorder.hex(), session)
+                return origin.recorder.hex()
+        return None
+
+    def ask_archives(self, session: SessionId) -> None:
+        """Have the archives of a session check their copies."""
+        for key in self.keys("to"):
+            if self.state(key, session) == "delivered":
+                self.mark("asked", key, session)
+
+    def doubt(self, key: str, session: SessionId) -> None:
+        """Ask an archive about a session, and do not rely on its copy until it has answered."""
+        self.mark("asked", key, session)
+        if self.state(key, session) == "delivered":
+            self.mark("delivered", key, session, IN_DOUBT)
+
+    def stamp(self, queue: Queue, key: str, session: SessionId) -> int:
+        """Return a number that changes whenever a session is put into a queue, or 0 if it is not there."""
+        with suppress(FileNotFoundError):
+            return max(1, self.marker(queue, key, session).stat().st_mtime_ns)
+        return 0
+
+    def awaited(self, key: str) -> dict[SessionId, Queue]:
+        """Return the sessions of which an archive has yet to confirm the recording, each with its queue."""
+        doubted = [one for one in self.sessions("asked", key) if self.confirmed(key, one) == IN_DOUBT]
+        return {**dict.fromkeys(doubted, "asked"), **dict.fromkeys(self.sessions("owed", key), "owed")}
+
     def undelivered(self) -> set[SessionId]:
         """Return the sessions that an archive is waiting for, and that retention must therefore keep."""
-        return {session for key in self.keys("to") for session in self.sessions("owed", key)}
+        return {session for key in self.keys("to") for session in self.awaited(key)}
 
     def waiting_for(self, session: SessionId) -> list[str]:
         """Return the names of the archives that are waiting for a session."""
-        return [self.name(key) for key in self.keys("to") if self.marker("owed", key, session).exists()]
+        return [self.name(key) for key in self.keys("to") if self.state(key, session) == "unconfirmed"]
+
+    def state(self, key: str, session: SessionId) -> DeliveryState | None:
+        """Return how far a session has reached an archive, or None if that was not to get it."""
+        confirmed = self.confirmed(key, session)
+        if confirmed is None:
+            return "unconfirmed" if self.marker("owed", key, session).exists() else None
+        if confirmed == DELETED_THERE:
+            return "deleted"
+        return "delivered" if len(confirmed) == _DIGEST_BYTES else "unconfirmed"
 
     def states(self, session: SessionId) -> dict[str, DeliveryState]:
-        """Return how far a session has reached each present or former archive that was to get it, by name."""
-        states = dict[str, DeliveryState]()
-        for key in (*self.keys("former"), *self.keys("to")):
-            if (confirmed := self.confirmed(key, session)) is not None:
-                states[self.name(key)] = "deleted" if confirmed == DELETED_THERE else "delivered"
-            elif self.marker("owed", key, session).exists():
-                states[self.name(key)] = "unconfirmed"
-        return states
+        """Return the `state` at each present or former archive that was to get a session, by name."""
+        states = ((key, self.state(key, session)) for key in (*self.keys("former"), *self.keys("to")))
+        return {self.name(key): state for key, state in states if state is not None}
+
+    def count_delivered(self, key: str) -> int:
+        """Return the number of sessions whose `state` is "delivered", without reading their markers."""
+        with suppress(FileNotFoundError), os.scandir(self.path / "delivered" / key) as entries:
+            return sum(bool(_ID.fullmatch(one.name)) and one.stat().st_size == _DIGEST_BYTES for one in entries)
+        return 0
 
     def confirmed(self, key: str, session: SessionId) -> bytes | None:
         """Return what an archive last confirmed of a session, if anything."""
+        return self.read("delivered", key, session)
+
+    def read(self, queue: Queue, key: str, session: SessionId) -> bytes | None:
+        """Return the content of a marker, or None if there is none."""
         with suppress(FileNotFoundError):
-            return self.marker("delivered", key, session).read_bytes()
+            return self.marker(queue, key, session).read_bytes()
         return None
 
 

@@ -1,24 +1,37 @@
-"""The actions that add and remove archives and sources, and that queue earlier sessions."""
+"""The actions that add archives and sources, and that queue earlier sessions."""
 
 import os
-import re
 from collections.abc import Sequence
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
+
+import trio
 
 from consensus.ids import SessionId
 from node.backup_destinations.connection import probe_destination
 from node.control.client import memory_file
-from node.exits import CommandError, ErrorId, NotFoundError, UsageError, explain_os_errors
+from node.exits import ErrorId, NotFoundError, UsageError, explain_os_errors
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home
 from node.home.layout import remove_tree
 from node.home.peer_names import PeerNames
-from node.sessions.archive.drop import open_store
+from node.home.trial_restore import is_trial
+from node.objectstore.backends import OTHER_URL
+from node.objectstore.versions import has_versioning
+from node.sessions.archive.drop import is_separate, open_store
 from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
+from node.sessions.archive.removal import clear_drop
+from node.sessions.archive.status import versioning_warning
+from node.sessions.library import close_interrupted
+from node.sessions.local_fallback import NodeCaller
+from node.sessions.open_home import open_for_writing
 from node.sessions.read_home import open_for_reading, resolve_session
+from node.sessions.recording.failures import explained_failures
+from node.sessions.recording.journal_lock import is_recording
 from node.sessions.records import has_own_recording, sessions
+from node.store import StoreBusyError
 from node.store.reading import has_store
 from node.text.ordinary_text import fold_text, is_ordinary_line, normalise_text
 from node.text.value_parsers import NAME_CHARACTERS_MAX
@@ -48,7 +61,14 @@ class LinkRequest:
     addressing: str = "auto"
 
 
-def add_link(home: Home, side: Side, request: LinkRequest) -> Counterpart:
+class AddedLink(NamedTuple):
+    """The result of `add_link`."""
+
+    link: Counterpart
+    warnings: list[str]
+
+
+def add_link(home: Home, side: Side, request: LinkRequest) -> AddedLink:
     """Add an archive or a source, if its drop can be written and read. Blocks; raises CommandError."""
     home.check()
     links = ArchiveLinks(home.archive)
@@ -62,7 +82,21 @@ def add_link(home: Home, side: Side, request: LinkRequest) -> Counterpart:
         tried = replace(link, keys_file=f"/proc/self/fd/{fd}") if request.credentials else link
         with open_store(home, tried) as store:
             probe_destination(store, append_only=False, alternative="choose another place")
+            is_versioned, is_mounted = has_versioning(store), is_separate(home, store)
+    warnings = [versioning_warning(link)] if is_versioned else []
+    old = next((each for each in links.readable(side) if each.key == link.key), None)
+    is_moved = old is not None and old.location != link.location
     with explain_os_errors(f"{home.archive} cannot be written"):
+        durable.make_directory(links.path / side)
+    with (
+        explain_os_errors(f"{home.archive} cannot be written"),
+        file_lock(home.archive / side) if is_moved else nullcontext(),
+    ):
+        if old is not None and is_moved and (obstacle := clear_drop(home, side, old.key)):
+            warnings.append(f"this node's encrypted files may still be in {old.location}: {obstacle}")
+        links.save_round(side, link.key, replace(links.last_round(side, link.key), is_separate=is_mounted), wall_ms())
+        if is_versioned:
+            links.note_versioning(link)
         if request.credentials:
             file = links.keys_file(side, link.key)
             durable.make_directory(file.parent)
@@ -72,7 +106,7 @@ def add_link(home: Home, side: Side, request: LinkRequest) -> Counterpart:
             _take_over_waiting(links, link)
         links.save(side, link)
     PeerNames(home.names).set(link.key, link.name)
-    return link
+    return AddedLink(link, warnings)
 
 
 def _take_over_waiting(links: ArchiveLinks, link: Counterpart) -> None:
@@ -112,7 +146,7 @@ def _checked(home: Home, side: Side, request: LinkRequest) -> Counterpart:
 def _checked_location(home: Home, location: str) -> str:
     if not location:
         raise UsageError("name the directory or the bucket that both machines can reach")
-    if not re.match(r"(?i)https?://|s3:", location):
+    if not (OTHER_URL.match(location) or location.lower().startswith("s3:")):
         location = os.path.abspath(os.path.expanduser(location))
         if Path(location).resolve().is_relative_to(home.path.resolve()):
             raise UsageError(
@@ -139,27 +173,27 @@ def find_link(home: Home, wanted: str) -> tuple[Side, str]:
     return matches[0]
 
 
-def remove_link(home: Home, side: Side, key: str) -> str:
-    """Stop delivering or collecting. What was delivered stays. Return why the drop could not be cleared, if so."""
-    links = ArchiveLinks(home.archive)
-    with explain_os_errors(f"{home.archive} cannot be written"), file_lock(home.archive / side):
-        obstacle, prefix = "", links.last_round(side, key).prefix
-        try:
-            if re.fullmatch("[0-9a-f]{16}", prefix):
-                with open_store(home, links.load(side, key)) as store:
-                    for name in sorted(store.names(f"{prefix}/"), reverse=True):
-                        store.remove(name)
-        except CommandError as error:
-            obstacle = str(error)
-        if side == "to":  # "What remains" still names it
-            durable.make_directory(links.path / "former")
-            durable.rename(links.path / side / key, links.path / "former" / key)
-            remove_tree(links.path / "changed" / key)
-        else:
-            durable.remove(links.path / side / key)
-        for file in (links.round_file(side, key), links.keys_file(side, key)):
-            file.unlink(missing_ok=True)
-    return obstacle
+def _count_open(home: Home) -> int:
+    if not has_store(home.store):
+        return 0
+    with open_for_reading(home.records) as reader:
+        return reader.count("sessions") - reader.count("manifests")
+
+
+def close_interrupted_sessions(caller: NodeCaller) -> None:
+    """Close the sessions whose recorders have died, so that they can be delivered. A running node does that itself."""
+    home = caller.home
+    running = [is_recording(folder) for folder in home.journals.directories()]
+    if is_trial(home.backups) or (all(running) and _count_open(home) <= len(running)):
+        return
+
+    async def close() -> None:
+        async with open_for_writing(home, home.config(), secrets) as opened:
+            await close_interrupted(opened.library, wall_ms, lambda _manifest: None)
+
+    secrets = caller.unlock()
+    with explained_failures(), suppress(StoreBusyError):
+        trio.run(close)
 
 
 def earlier_sessions(home: Home, key: str, named: Sequence[str] | None) -> list[SessionId]:

@@ -1,7 +1,7 @@
 """The state of a node's deliveries, for `archive status`, the web UI and the alerts. It needs no keys and no drop."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple, TypedDict
 
@@ -14,8 +14,10 @@ from node.exits import CommandError
 from node.home.data_directory import Home
 from node.sessions.archive.links import ArchiveLinks, Counterpart, Round, Side
 from node.sessions.deletions.age import session_end
+from node.sessions.deletions.authority import GetRow
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.id_prefix import name_sessions
+from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.sessions.received.rows import RECEIVED, SessionOrigin
 from node.sessions.records import WRITTEN, sessions_in
@@ -48,11 +50,13 @@ class CounterpartStatus(TypedDict):
     sessions: int
     """The recordings that were delivered to it, or that the library has from it."""
     waiting: int | None
-    """For an archive: the closed recordings that it has not confirmed."""
+    """For an archive: the recordings that it has not confirmed, also those that have not ended."""
     bytes: int | None
     """For a source: the space that counts against its limit."""
     problem: str | None
     their_problem: str | None
+    warning: str | None
+    """What is wrong with the drop's configuration."""
 
 
 class ArchiveStatus(TypedDict):
@@ -82,6 +86,7 @@ def archive_status(home: Home) -> ArchiveStatus:
     home.check()
     links = ArchiveLinks(home.archive)
     totals = source_totals(home) if links.keys("from") else {}
+    versioned = links.versioned_drops()
 
     def row(side: Side, link: Counterpart) -> CounterpartStatus:
         last, received = links.last_round(side, link.key), totals.get(link.key, SourceTotals())
@@ -92,11 +97,12 @@ def archive_status(home: Home) -> ArchiveStatus:
             "location": link.location,
             "limit": link.limit,
             "heard": last.heard or None,
-            "sessions": len(links.sessions("delivered", link.key)) if side == "to" else received.sessions,
-            "waiting": len(_closed_and_owed(home, link)) if side == "to" else None,
+            "sessions": links.count_delivered(link.key) if side == "to" else received.sessions,
+            "waiting": len(waiting_sessions(home, link.key)) if side == "to" else None,
             "bytes": None if side == "to" else received.size,
             "problem": last.problem or None,
             "their_problem": last.their_problem or None,
+            "warning": versioning_warning(link) if (link.key, link.location) in versioned else None,
         }
 
     return {
@@ -105,9 +111,31 @@ def archive_status(home: Home) -> ArchiveStatus:
     }
 
 
-def _closed_and_owed(home: Home, link: Counterpart) -> dict[SessionId, int]:
-    """Return the closed sessions that an archive is waiting for, with the time from which the age of each counts."""
-    owed = ArchiveLinks(home.archive).sessions("owed", link.key)
+def versioning_warning(link: Counterpart) -> str:
+    """Return what a bucket's versioning means for a drop."""
+    return (
+        f"{link.location} has versioning, so it keeps every delivered recording as noncurrent versions, also after a "
+        "deletion, and the archive's keys open them: add a lifecycle rule that expires noncurrent versions"
+    )
+
+
+def has_begun(local: LocalSessions, get: GetRow, session: SessionId) -> bool:
+    """Return whether a data directory has anything of a session, even if its recorder has died."""
+    return get("sessions", (session,)) is not None or local.journals.of(session).exists()
+
+
+def waiting_sessions(home: Home, key: str) -> list[SessionId]:
+    """Return the sessions that would be lost to an archive with this data directory."""
+    local = LocalSessions.of(home)
+    awaited = local.links.awaited(key)
+    if not awaited or not has_store(home.store):
+        return [session for session in awaited if local.journals.of(session).exists()]
+    with open_for_reading(home.records) as reader:
+        return [session for session in awaited if has_begun(local, reader.get, session)]
+
+
+def _closed_and_owed(home: Home, owed: Collection[SessionId]) -> dict[SessionId, int]:
+    """Return the closed ones of some sessions, with the time from which the age of each counts."""
     if not owed or not has_store(home.store):
         return {}
     with open_for_reading(home.records) as reader:
@@ -117,13 +145,15 @@ def _closed_and_owed(home: Home, link: Counterpart) -> dict[SessionId, int]:
 
 def workstation_findings(home: Home, link: Counterpart, now: int) -> Iterator[Finding]:
     """Report the recordings that wait too long for an archive, and those that retention must keep for it."""
-    links, ends = ArchiveLinks(home.archive), _closed_and_owed(home, link)
+    links = ArchiveLinks(home.archive)
+    queues = links.awaited(link.key)
+    ends = _closed_and_owed(home, queues)
     last = links.last_round("to", link.key)
     cause = last.problem or (last.their_problem and f"{link.name} says: {last.their_problem}") or _silence(link, last)
     stalled = []
     for session, ended in ends.items():
         with suppress(FileNotFoundError):  # it has just been delivered
-            if now - max(ended, links.marker("owed", link.key, session).stat().st_mtime * 1000) > STALL_MS:
+            if now - max(ended, links.marker(queues[session], link.key, session).stat().st_mtime * 1000) > STALL_MS:
                 stalled.append(session)
     if stalled or _has_lasted(last, now):
         what = (

@@ -31,10 +31,13 @@ def _trigger(side: Side, inputs: TriggerInputs) -> object:
         keys = links.keys(side)
     except CommandError:
         return "unreadable"  # the job reports it
-    if not keys or side == "from":
-        return modified(links.path / side) if keys else None
-    queues = [modified(links.path / queue / key) for queue in ("owed", "changed") for key in keys]
-    return modified(links.path / side), inputs.sessions["closed"], inputs.sessions["deleted"], queues
+    if not keys:
+        return None
+    if side == "from":
+        return modified(links.path / side), [modified(links.path / "news" / key) for key in keys]
+    queues = [modified(links.path / queue / key) for queue in ("owed", "changed", "asked") for key in keys]
+    counts = inputs.sessions["closed"], inputs.sessions["deleted"], inputs.sessions.get("edits")
+    return modified(links.path / side), counts, queues
 
 
 DELIVERY: Final = UpkeepJob(

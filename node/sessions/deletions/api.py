@@ -9,6 +9,7 @@ from typing import Final
 
 import trio
 
+from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.control.server import ControlServer, Request
 from node.exits import ErrorId, UnavailableError, UsageError
@@ -41,6 +42,7 @@ class DeletionApi:
         control.register(calls.DELETE, self._delete)
         control.register(calls.DELETE_SESSIONS, self._delete_sessions)
         control.register(calls.DELETE_UNKNOWN, self._delete_unknown)
+        control.register(calls.APPLY_DELETION, self._apply_deletion)
 
     async def _plan(self, request: Request[calls.DeletionPlanArguments]) -> calls.PlannedDeletions:
         """Return the deletion plan of each given session. Fail at the first session that cannot be deleted."""
@@ -100,6 +102,16 @@ class DeletionApi:
             await self._deletions.finish(old_copies=False)  # frees the chunks of the sessions before this one
             deletion = await self._deletions.commit(session, Cause.OWNER, reason)
         return {"session": session.hex(), "deletion": deletion_to_json(deletion)}
+
+    async def _apply_deletion(self, request: Request[calls.ApplyDeletionArguments]) -> calls.ApplyDeletionResult:
+        try:
+            is_deleted = await self._deletions.apply_again(bytes.fromhex(request.args["deletion"]))
+        except (ValueError, MalformedError):
+            raise UsageError("the argument deletion must be a signed deletion record in hex") from None
+        except (NoSpaceError, OSError) as error:
+            raise UnavailableError(str(error)) from error
+        self._freed()
+        return {"deleted": is_deleted}
 
     async def _delete_unknown(self, request: Request[calls.DeleteUnknownArguments]) -> calls.DeleteUnknownResult:
         """Delete the sealed files that no record refers to. With `look`, only report them.

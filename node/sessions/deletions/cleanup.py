@@ -10,12 +10,14 @@ import trio
 
 from consensus.ids import Digest, SessionId
 from node.home.layout import JOB_RECORD, remove_tree
+from node.sessions.deletions.authority import has_deletion_of_stranger, has_never_arrived
 from node.sessions.deletions.queries import DELETING, DELETIONS, cleaned_count
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT, WITHHELD
 from node.sessions.index.entry_view import VIEW
 from node.sessions.library import SessionLibrary
 from node.sessions.parts import SESSION_DIRECTORIES
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import HOLDS, load_one
 from node.store import Delete, Key, Put
 from node.store.index import Index
@@ -66,6 +68,7 @@ class DeletionCleanup:
         is_released = has_released_deletions(self._library)
         if is_first or is_released or cleaned_count(store) != finished:
             sessions = [_session(key) async for key, _ in store.scan(DELETIONS) if not self._is_held(key)]
+            sessions = [session for session in sessions if not has_never_arrived(store.peek, session)]
             for at in range(0, len(sessions), BATCH):
                 await self._remove_descriptions(sessions[at : at + BATCH])
             await store.commit([_count_row(finished), Put(CATALOG, ERASE_BODIES, b"")])
@@ -80,6 +83,8 @@ class DeletionCleanup:
             files += [] if kept is None else [chunk.file for chunk in kept.chunks]
         await trio.to_thread.run_sync(self._remove_chunks, files)
         await self._remove_descriptions(archives)
+        origins = {session: self._store.peek(RECEIVED, (session,)) for session in archives}
+        await trio.to_thread.run_sync(self._tell_sources, origins)
         count = _count_row(cleaned_count(self._store) + len(archives))
         await self._store.commit([*(Delete(DELETING, (session,)) for session in archives), count])
 
@@ -88,13 +93,23 @@ class DeletionCleanup:
         changes = [
             partial(Index.delete, session=session, deletion=signed)
             for session in sessions
-            if self._store.peek(VIEW, ("deleted", session)) is None
-            and (signed := self._store.peek(DELETIONS, (session,))) is not None
+            if (signed := self._store.peek(DELETIONS, (session,))) is not None and not await self._is_indexed(session)
         ]
         if changes and self._library.withholds_deletions():
             await self._store.commit([Put(CATALOG, WITHHELD, b"")])
         else:
             await self._annotations.edit(*changes)
+
+    async def _is_indexed(self, session: SessionId) -> bool:
+        """Return whether the index has the library's deletion, and not that of a received session's recorder."""
+        if self._store.peek(VIEW, ("deleted", session)) is None:
+            return False
+        return not await has_deletion_of_stranger(self._store, self._annotations, session)
+
+    def _tell_sources(self, origins: Mapping[SessionId, bytes | None]) -> None:
+        for session, received in origins.items():
+            if (source := self._library.links.note_news(session, received)) is not None:
+                self._library.links.marker("labelled", source, session).unlink(missing_ok=True)
 
     def _remove_chunks(self, files: Sequence[Digest]) -> None:
         chunks = self._library.chunks

@@ -1,7 +1,7 @@
 """Session deletion: the content and the annotations are removed (cleanup.py), while the signed records remain.
 
     table       key       value
-    deletions   session   the signed deletion (pipeline/proofs/deletion)
+    deletions   session   the signed deletion (pipeline/proofs/deletion); authority.py says whose counts
     deleting    session   unfinished work: the concatenated digests of the session's sealed files other than chunks
     leaving     file      empty; the file's replicas are to be released (node/overlay/replicas/withdrawal)
 
@@ -12,7 +12,8 @@ owner's other devices learn of the deletion through the session index.
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final, NamedTuple
 
 import trio
@@ -21,6 +22,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId, SessionId
 from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
 from node.exits import CheckFailedError, ErrorId, NotFoundError, UnavailableError
+from node.sessions.deletions.authority import has_deletion_of_stranger, has_never_arrived, own_deletion
 from node.sessions.deletions.cleanup import DeletionCleanup
 from node.sessions.deletions.queries import DELETING, DELETIONS, LEAVING
 from node.sessions.devices.hearing import Hearing, paired_devices
@@ -34,7 +36,7 @@ from node.sessions.records import HOLDS, SessionRecords, load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS
 from node.sessions.replicas.replication_status import stale_row
 from node.store import ABSENT, CommitConflictError, Delete, Put
-from node.store.index import IndexEntry
+from node.store.index import Index, IndexEntry
 from pipeline.proofs.deletion import Cause, Deletion, read_deletion, sign_deletion, verify_deletion
 from pipeline.proofs.manifest import identity
 
@@ -87,8 +89,9 @@ class SessionDeleter:
         if kept is None:
             where = "on another device: delete it there" if entry.started is not None else "not in this data directory"
             raise NotFoundError(f"session {session.hex()[:12]} is {where}")
-        done = await self.library.store.get(DELETIONS, (session,))
+        done = own_deletion(self.library.store.peek, session)
         if done is None:
+            self._refuse_borrowed_chunks(kept)
             await self._refuse_held(entry)
             if is_recording(self.library.journals.of(session)):
                 raise UnavailableError(
@@ -98,6 +101,12 @@ class SessionDeleter:
         here = [chunk.size for chunk in kept.chunks if self.library.chunks.has(chunk.file)]
         earlier_deletion = None if done is None else read_deletion(done)
         return DeletionPlan(session, kept.opening.started, entry.label, len(kept.chunks), sum(here), earlier_deletion)
+
+    def _refuse_borrowed_chunks(self, kept: SessionRecords) -> None:
+        """No chunk has shown that it belongs to a session that never arrived, so its recorder may have named any."""
+        peek, session = self.library.store.peek, kept.opening.session
+        if has_never_arrived(peek, session) and any(peek("files", (chunk.file,)) is not None for chunk in kept.chunks):
+            raise CheckFailedError(f"session {session.hex()[:12]} lists the chunks of another one, which would be lost")
 
     async def _refuse_held(self, entry: IndexEntry) -> None:
         if entry.holds or await self.library.store.get(HOLDS, (entry.session,)) is not None:
@@ -153,14 +162,15 @@ class SessionDeleter:
 
     async def _commit_deletion(self, kept: SessionRecords, signed: bytes) -> None:
         """Commit the deletion of a session. Raises CommitConflictError if it is on hold or already deleted."""
-        session = kept.opening.session
+        session, peek = kept.opening.session, self.library.store.peek
+        replaced = peek(DELETIONS, (session,)) if has_never_arrived(peek, session) else None
         chunks = {chunk.file: None for chunk in kept.chunks}
         others = await editions_of(self.library.store, session, chunks)
         files = [*chunks, *others]
         placed = [*(file for file in chunks if self.library.store.peek(PLACEMENTS, (file,)) is not None), *others]
         await self.library.store.commit(
             [
-                Put(DELETIONS, (session,), signed, ABSENT),
+                Put(DELETIONS, (session,), signed, replaced or ABSENT),
                 Put(DELETING, (session,), b"".join(others)),
                 Delete(HOLDS, (session,), ABSENT),
                 Delete(DOSSIERS, (session,)),
@@ -185,30 +195,53 @@ class SessionDeleter:
                 await cleanup.erase_old_copies()
         return count
 
+    async def apply_again(self, signed: bytes) -> bool:
+        """Apply a deletion that this node has signed and forgotten. Return whether its session is now deleted.
+
+        A legal hold prevails. Raises MalformedError if the record cannot be read, NoSpaceError and OSError.
+        """
+        deletion, store = read_deletion(signed), self.library.store
+        kept = await load_one(store, deletion.session)
+        is_due = deletion.by == self.library.secrets.identity.public and not own_deletion(store.peek, deletion.session)
+        if is_due and kept is not None and await self._apply(kept, signed, "deleted before this node was restored"):
+            await self.finish()
+        return own_deletion(store.peek, deletion.session) is not None
+
     async def apply_remote_deletions(self) -> list[SessionId]:
         """Apply the deletions made on the owner's other devices, and return the affected sessions."""
         done = []
         store = self.library.store
         for session in [session async for session in self.annotations.deleted_sessions()]:
-            if store.peek(DELETIONS, (session,)) is not None or store.peek("sessions", (session,)) is None:
+            if own_deletion(store.peek, session) is not None or store.peek("sessions", (session,)) is None:
                 continue
             entry = await self.annotations.entry(session)
-            if entry is None or entry.deletion is None or entry.legal_hold:
+            if entry is None or entry.deletion is None:
                 continue
-            kept = await load_one(self.library.store, session)
-            if kept is None or kept.manifest is None:
-                continue
-            # It was written by a newer release or refers to a different manifest, or a hold has just arrived.
-            with suppress(MalformedError, CommitConflictError):
-                verify_deletion(entry.deletion, kept.opening, kept.manifest, kept.holder)
-                if not await self.may_delete_automatically():
-                    break
-                await self._commit_deletion(kept, entry.deletion)
-                await self._log_automatic(session, "deleted on another device")
-                done.append(session)
+            if await has_deletion_of_stranger(store, self.annotations, session):
+                await self.annotations.edit(partial(Index.withdraw_deletion, session=session))
+            elif not entry.legal_hold and (kept := await load_one(store, session)) is not None:
+                done += [session] if await self._apply(kept, entry.deletion, "deleted on another device") else []
         if done:
             await self.finish()
         return done
+
+    async def _apply(self, kept: SessionRecords, signed: bytes, reason: str) -> bool:
+        """Commit a deletion that the owner has signed earlier or elsewhere, and return whether that was possible."""
+        if kept.manifest is None:
+            return False
+        # It was written by a newer release or refers to a different manifest, or the session is on hold.
+        with suppress(MalformedError, CheckFailedError, CommitConflictError):
+            deletion = verify_deletion(signed, kept.opening, kept.manifest, kept.holder)
+            self._refuse_borrowed_chunks(kept)
+            if not await self.may_delete_automatically():
+                return False
+            if kept.holder not in (None, deletion.by):  # the copy that a hold has rescued from a paired device
+                identity_key = self.library.secrets.identity
+                signed = sign_deletion(replace(deletion, by=NodeId(identity_key.public)), identity_key, kept.opening)
+            await self._commit_deletion(kept, signed)
+            await self._log_automatic(kept.opening.session, reason)
+            return True
+        return False
 
 
 def _announce_deletion() -> None:

@@ -14,6 +14,7 @@ from consensus.ids import SessionId
 from node.home.layout import RecordPaths
 from node.home.trial_restore import is_declared_trial, is_unconfirmed, load_unanswered
 from node.sessions.calls import SessionRow
+from node.sessions.deletions.authority import deleted_by_decision
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, ERASED_COUNT
 from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS, RowSource, opened_at, sessions_in
@@ -42,7 +43,7 @@ def deletion_of(reader: RowSource, session: SessionId) -> Deletion | None:
 def read_deleted(paths: RecordPaths) -> set[SessionId]:
     """Return the deleted sessions of a data directory, which may have no store yet. Raises CommandError."""
     with open_for_reading(paths) if has_store(paths.store) else nullcontext() as reader:
-        return sessions_in(reader, DELETIONS)
+        return deleted_by_decision(reader)
 
 
 def kept_for_original(backup_state: Path, reader: Reader | None, sessions: Iterable[SessionId]) -> set[SessionId]:
@@ -66,7 +67,7 @@ def read_kept_deletions(backup_state: Path, paths: RecordPaths) -> set[SessionId
     if not is_unconfirmed(backup_state) or not has_store(paths.store):
         return set()
     with open_for_reading(paths) as reader:
-        return kept_for_original(backup_state, reader, sessions_in(reader, DELETIONS))
+        return kept_for_original(backup_state, reader, deleted_by_decision(reader))
 
 
 def due_sessions(reader: Reader) -> set[SessionId]:

@@ -20,7 +20,7 @@ from node.sessions.deletions.queries import kept_for_original
 from node.sessions.index.catalog_rows import CATALOG, ERASE_BODIES, ERASE_FILES, WITHHELD
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
-from node.sessions.received.rows import RECEIVED
+from node.sessions.received.rows import RECEIVED, read_received
 from node.sessions.records import load
 from node.store.integrity import COMPACTION_REQUEST, DATA
 from node.text.console import format_count
@@ -55,7 +55,7 @@ def find_remains(
     for attempt in attempts:
         backups[attempt.where] = backups.get(attempt.where, attempt)._replace(until=attempt.until)
     remains = [*_kept_parts(has_network), *_in_data_directory(local, sessions), *backups.values()]
-    remains += _in_archives(local, sessions)
+    remains += (*_in_archives(local, sessions), *dict.fromkeys(_in_drops(local, sessions)))
     if is_restored(backup_state):
         where = "any backup destination that the restored snapshot did not list"
         remains.append(Remainder("unknown_backups", ENCRYPTED_COPY, where, "until you back up there again"))
@@ -93,6 +93,16 @@ def _in_archives(local: LocalSessions, sessions: Collection[SessionId]) -> Itera
     for name in sorted({name for name, _ in states}):
         what = "the recording" if (name, "delivered") in states else "the recording, if it has been collected already"
         yield Remainder("archive", what, name, "until it is deleted there")
+
+
+def _in_drops(local: LocalSessions, sessions: Collection[SessionId]) -> Iterator[Remainder]:
+    """Yield the drops that keep versions, and through which one of the sessions has passed."""
+    with open_for_reading(local.records) as reader:
+        origins = (read_received(reader.get(RECEIVED, (session,))) for session in sessions)
+        sources = {origin.recorder.hex() for origin in origins if origin is not None}
+    for key, location in local.links.versioned_drops():
+        if key in sources or any(local.links.state(key, session) for session in sessions):
+            yield Remainder("drop", ENCRYPTED_COPY, location, "until its noncurrent versions expire", versioned=True)
 
 
 def _in_backups(backup_state: Path, sessions: Collection[SessionId]) -> Iterator[Remainder]:

@@ -5,8 +5,8 @@
 
 A new or shorter setting, or a clock that jumps ahead, therefore deletes nothing immediately. `status`, `sessions` and
 the log show the notice, and the owner has a day to set a legal hold or correct the setting. A legal hold retains a
-session regardless of its age, and so does an archive that is still waiting for it. A paired device first tries to hear
-the holds of the others.
+session regardless of its age, and so does an archive that is still waiting for it. The notice asks each archive to
+check its copy once more. A paired device first tries to hear the holds of the others.
 """
 
 from collections.abc import Callable
@@ -82,6 +82,7 @@ class Retention:
         now = self._now()
         noticed = notice_start(await store.get(DUE, (session,)), age)
         if noticed is None or noticed > now:
+            await trio.to_thread.run_sync(self._deletions.library.links.ask_archives, session)
             await store.commit([Put(DUE, (session,), notice_row(now, age))])
             result.coming.append(session)
         elif noticed + NOTICE_MS > now or not await self._deletions.may_delete_automatically():

@@ -3,9 +3,11 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from consensus.ids import SessionId
+from node.sessions.deletions.authority import is_binding
 from node.sessions.index.annotations import FOLDED_BYTES, body_rows, read_index
 from node.sessions.index.entry_view import INDEX
 from node.sessions.index.erasure import SOURCES, BodyEraser
+from node.sessions.received.rows import RECEIVED
 from node.sessions.records import HOLDS, opened_at
 from node.store import Delete, Key, Put
 from node.store.rows import decode, encode, row_key
@@ -35,7 +37,7 @@ def erase_rows(
     """Return rows in key order, with the signed deletions in the index and without the annotations of those sessions.
 
     Keys are encoded (node/store/rows). Erasing the result again changes nothing. A legal hold in the rows is taken to
-    have been released since. Of the other tables, only "sessions" and "manifests" are read.
+    have been released since. Of the other tables, only "sessions", "manifests" and "received" are read.
     """
     rows = _Rows(stored)
     index = read_index(masters, [piece for _, piece in rows.scan(INDEX)])
@@ -44,7 +46,10 @@ def erase_rows(
         opening = rows.get(row_key("sessions", (session,)))
         if entry is None and opening is None:
             continue
-        bodies = [index.release(session), index.delete(session, (entry and entry.deletion) or signed)]
+        indexed = entry and entry.deletion
+        if not indexed or not is_binding(indexed, rows.get(row_key(RECEIVED, (session,)))):
+            indexed = signed
+        bodies = [index.release(session), index.delete(session, indexed)]
         if opening is not None and not rows.has("manifests", session):
             bodies.append(index.start(session, opened_at(opening)))
         rows.apply([*body_rows([*filter(None, bodies)]), Delete(HOLDS, (session,))])

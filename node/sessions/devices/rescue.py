@@ -24,7 +24,7 @@ from node.sessions.index.metadata_archive import Dossier
 from node.sessions.library import SessionLibrary
 from node.sessions.received.keeping import Arrival, ReceivedSessions
 from node.sessions.received.rows import RECEIVED
-from node.sessions.records import has_recording, held_sessions, load_one
+from node.sessions.records import HOLDS, has_recording, held_sessions, load_one
 from node.store import Delete, Put
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.index_entry import IndexEntry
@@ -99,7 +99,7 @@ class HeldReplicas:
         files = [Digest(bytes(key[2])) for key, _ in rows]  # type: ignore[arg-type]
         if not files:
             return
-        if not entry.holds:
+        if not entry.holds and store.peek(HOLDS, (session,)) is None:  # only a release removes that row
             kept = await load_one(store, session, with_heads=False) if has_recording(store.peek, session) else None
             if kept is not None:  # its chunks go when the deletion is applied here
                 files = sorted(set(files) - {chunk.file for chunk in kept.chunks})

@@ -18,7 +18,7 @@ from node.home.data_directory import Home
 from node.network_spec.membership import SOURCE_NETWORK, former_network_file, parse_network_file
 from node.network_spec.network_file import NetworkTerms, newer
 from node.sessions.calls import ANNOTATIONS, KEEP_RECEIVED, AnnotationsArguments
-from node.sessions.deletions.queries import deletion_of
+from node.sessions.deletions.authority import has_never_arrived, own_deletion
 from node.sessions.export.verification import verify_session_or_bundle
 from node.sessions.index.metadata_archive import Dossier
 from node.sessions.local import LocalSessions
@@ -26,14 +26,17 @@ from node.sessions.local_fallback import NodeCaller
 from node.sessions.onchain.verdict import anchoring_network, anchors_of, first_voters
 from node.sessions.read_home import open_for_reading
 from node.sessions.received.keeping import Arrival, ReceivedSessions
+from node.sessions.received.playable import is_intact
 from node.sessions.received.unfinished import importing
 from node.sessions.records import Row, SessionRecords, load
+from node.sessions.summaries import build_summary
 from node.store.chunks.files import ChunkFiles
 from node.store.reading import has_store
 from node.text.console import format_time
 from pipeline import durable
 from pipeline.clock import wall_ms
 from pipeline.proofs.bundle import NEWER_FORMAT, ONLY_EXCERPT, Verdict, find_chunk_fault, verify_bundle
+from pipeline.proofs.deletion import read_deletion
 from pipeline.proofs.handover_record import Recipient
 from pipeline.proofs.manifest import Chunk
 from pipeline.proofs.timestamps import SignedRecords, Subject, Timestamps
@@ -54,6 +57,14 @@ class RemovedSessionError(CheckFailedError):
     """The library has removed this session, and does not take it again."""
 
 
+class OtherVersionError(CheckFailedError):
+    """The library has the session with other signed records."""
+
+
+class ShorterVersionError(OtherVersionError):
+    """The offered session was closed by a recovery, as after its recorder's restore, and has nothing more."""
+
+
 @dataclass(frozen=True, slots=True)
 class IncomingSession:
     """A session that is offered to the library."""
@@ -68,6 +79,8 @@ class IncomingSession:
     """The file of the network that anchored it, if it is at hand."""
     label: str = ""
     source_deletion: bytes = b""
+    own_deletion: bytes = b""
+    """This library's verified deletion of it, if only its records are offered."""
 
 
 class Intake(NamedTuple):
@@ -126,20 +139,24 @@ def take_in(
     session, local = verdict.opening.session, LocalSessions.of(home)
     network = parse_network_file(incoming.network_file, "its network file")[1] if incoming.network_file else None
     level = _check_proofs(local, verdict, network)
-    with explain_os_errors(f"{home.path} cannot be written"), importing(home.importing, session):
+    with (
+        explain_os_errors(f"{home.path} cannot be written"),
+        importing(home.importing, session if incoming.read else None),
+    ):
         stored, stored_anchors = _stored_session(caller, incoming)
-        if stored is None:
+        is_new = stored is None or (incoming.read is not None and _has_never_arrived(local, session))
+        if is_new:
             check_new()
         stored_level = "none"
         with suppress(CheckFailedError):  # they could not be checked when they came
             stored_level = _check_proofs(local, replace(verdict, anchors=stored_anchors, timestamps=None), network)
         is_better = _LEVELS.index(level) > _LEVELS.index(stored_level)
         chunks = local.open_chunks_with_quota()
-        missing = [chunk for chunk in verdict.chunks if incoming.read and not chunks.has(chunk.file)]
-        with nullcontext() if stored else _undoing(caller, chunks, session, missing):
+        missing, absent = _lacking(chunks, incoming)
+        with nullcontext() if stored else _undoing(caller, chunks, session, absent):
             _copy(chunks, incoming, missing, progress)
             is_changed = _add_timestamps(local, verdict) or bool(missing)
-            if is_better or _has_news(stored, incoming):
+            if is_new or is_better or _has_news(stored, incoming):
                 _commit(caller, incoming, verdict.anchors if is_better else None)
                 is_changed = True
         if network is not None and verdict.anchors is not None:
@@ -147,10 +164,23 @@ def take_in(
     return Intake(
         session,
         verdict.opening.identity,
-        "added" if stored is None else "updated" if is_changed else "unchanged",
+        "added" if is_new else "updated" if is_changed else "unchanged",
         max(level, stored_level, key=_LEVELS.index),
         _signed_damage(verdict),
     )
+
+
+def _lacking(chunks: ChunkFiles, incoming: IncomingSession) -> tuple[list[Chunk], list[Chunk]]:
+    """Return the offered chunks that the library lacks intact, and those among them of which it has no file."""
+    opening, offered = incoming.verdict.opening, incoming.verdict.chunks if incoming.read else ()
+    assert opening is not None
+    missing = [chunk for chunk in offered if not is_intact(chunks, opening, chunk)]
+    return missing, [chunk for chunk in missing if not chunks.has(chunk.file)]
+
+
+def _has_never_arrived(local: LocalSessions, session: SessionId) -> bool:
+    with open_for_reading(local.records) as reader:
+        return has_never_arrived(reader.get, session)
 
 
 def _has_news(stored: SessionRecords | None, incoming: IncomingSession) -> bool:
@@ -190,22 +220,32 @@ def _stored_session(caller: NodeCaller, incoming: IncomingSession) -> tuple[Sess
     local, stored, anchors = LocalSessions.of(caller.home), None, None
     if has_session(caller, opening.session):
         with open_for_reading(local.records) as reader:
-            if (removal := deletion_of(reader, opening.session)) is not None:
+            if (removal := own_deletion(reader.get, opening.session)) is not None:
+                when = format_time(read_deletion(removal).at)
                 raise RemovedSessionError(
-                    f"this session was deleted from the library at {format_time(removal.at)}, which is final",
+                    f"this session was deleted from the library at {when}, which is final",
                     ErrorId.SESSION_DELETED,
                 )
             if (stored := load(reader, opening.session, with_heads=False)) is not None:
                 anchors = anchors_of(local, opening.session, reader)[0]
     if stored and (stored.received is None or (stored.opening_bytes, stored.manifest_bytes) != incoming.verdict.signed):
-        raise CheckFailedError(
+        kind = ShorterVersionError if _is_shorter(incoming.verdict, stored) else OtherVersionError
+        raise kind(
             f"the library has session {opening.session.hex()[:12]} with other signed records, so its recorder has "
             "signed two versions: keep this file as evidence",
             ErrorId.IMPORT_CONFLICT,
         )
-    if stored is None and incoming.read is None and not incoming.source_deletion:
+    if stored is None and incoming.read is None and not (incoming.source_deletion or incoming.own_deletion):
         raise NoRecordingError("the library does not have its recording", ErrorId.SESSION_NOT_FOUND)
     return stored, anchors
+
+
+def _is_shorter(offered: Verdict, stored: SessionRecords) -> bool:
+    assert offered.opening is not None
+    assert offered.manifest is not None
+    if stored.received is None or stored.opening_bytes != offered.signed[0] or offered.manifest.complete:
+        return False
+    return build_summary(offered.opening, offered.manifest, offered.chunks).bytes_in <= stored.summary().bytes_in
 
 
 @contextmanager
@@ -224,7 +264,7 @@ def _undoing(caller: NodeCaller, chunks: ChunkFiles, session: SessionId, written
 def _copy(
     chunks: ChunkFiles, incoming: IncomingSession, missing: list[Chunk], progress: Callable[[int, int], None]
 ) -> None:
-    """Verify every offered chunk, and store the missing ones."""
+    """Verify every offered chunk, and store those that are missing or damaged."""
     opening, read, wanted = incoming.verdict.opening, incoming.read, set(missing)
     assert opening is not None
     if read is None:
@@ -236,7 +276,10 @@ def _copy(
             if (reason := find_chunk_fault(opening, chunk, data)) is not None:
                 raise CheckFailedError(f"{chunk.name} was changed or damaged: {reason}", ErrorId.IMPORT_DAMAGED)
         try:
-            chunks.put_all((chunk.file, memoryview(data)) for chunk, data in sealed.items() if chunk in wanted)
+            written = {chunk.file: memoryview(data) for chunk, data in sealed.items() if chunk in wanted}
+            for file in [file for file in written if chunks.has(file)]:
+                chunks.repair(file, written.pop(file))
+            chunks.put_all(written.items())
         except NoSpaceError as error:
             raise UnavailableError(str(error), ErrorId.DISK_FULL) from error
         return sum(chunk.size for chunk in batch)
@@ -276,7 +319,13 @@ def _commit(caller: NodeCaller, incoming: IncomingSession, anchors: bytes | None
     verdict = incoming.verdict
     records = Dossier(*verdict.signed, tuple(Row(chunk, ()) for chunk in verdict.chunks), verdict.heads, ())
     arrival = Arrival(
-        records, incoming.holder, anchors or b"", incoming.source_deletion, incoming.label, incoming.read is not None
+        records,
+        incoming.holder,
+        anchors or b"",
+        incoming.source_deletion,
+        incoming.label,
+        incoming.read is not None,
+        incoming.own_deletion,
     )
     caller.ask(
         KEEP_RECEIVED,

@@ -10,11 +10,12 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
-from consensus.records import Most, pack, unpack
+from consensus.records import Added, Most, pack, unpack
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError
 from node.sessions import calls
+from node.sessions.deletions.authority import has_deletion_of_stranger, has_never_arrived
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import metadata_archive
 from node.sessions.index.annotations import Annotations
@@ -41,7 +42,23 @@ class Arrival:
     source_deletion: Annotated[bytes, Most(4096)] = b""
     label: Annotated[str, Most(8000)] = ""
     has_recording: bool = True
-    """False if its recorder deleted it before it arrived."""
+    """False if only its records have arrived."""
+    own_deletion: Annotated[bytes, Most(4096), Added()] = b""
+    """This library's deletion of a session that a restore has made it forget."""
+
+
+async def fill_session(library: SessionLibrary, annotations: Annotations, kept: SessionRecords) -> None:
+    """Make a session playable that had never arrived. Its chunks are verified and stored. Raises the store's errors."""
+    store, session = library.store, kept.opening.session
+    signed = store.peek(DELETIONS, (session,))
+    if signed is None or not has_never_arrived(store.peek, session):
+        return
+    if await has_deletion_of_stranger(store, annotations, session):
+        await annotations.edit(partial(Index.withdraw_deletion, session=session))
+    files = [Put("files", (chunk.file,), b"") for chunk in kept.chunks]
+    await store.commit([Delete(DELETIONS, (session,), signed), *files])
+    await annotations.hold()
+    await library.note_returned(session)
 
 
 class ReceivedSessions:
@@ -112,8 +129,12 @@ class ReceivedSessions:
         if stored is None:
             rows += await self._new_session(arrival, session)
         await store.commit(rows)
-        if stored is None:
+        if arrival.has_recording and has_never_arrived(store.peek, session):
+            await fill_session(self._library, self._annotations, kept)
+            self._on_added(session)
+        elif stored is None:
             await self._annotations.hold()  # a hold may be older than the session's arrival
+            self._annotations.changes += 1  # and so may a deletion that a paired device has kept through a restore
             self._on_added(session)
 
     async def _new_session(self, arrival: Arrival, session: SessionId) -> list[Put]:
@@ -125,7 +146,7 @@ class ReceivedSessions:
             if any(self._library.store.peek(row.table, row.key) is not None for row in rows if row.table == "files"):
                 raise CheckFailedError("it lists the chunks of another session", ErrorId.IMPORT_CONFLICT)
             without_files = [row for row in rows if row.table != "files"]
-            return [*without_files, Put(DELETIONS, (session,), arrival.source_deletion, ABSENT)]
-        if arrival.label:  # first, because a repeated delivery of a stored session does not copy the label again
+            return [*without_files, Put(DELETIONS, (session,), arrival.own_deletion or arrival.source_deletion, ABSENT)]
+        if arrival.label:  # first, so that no session is ever listed without it
             await self._annotations.edit(partial(Index.label, session=session, text=arrival.label))
         return rows

@@ -10,10 +10,16 @@ from pipeline import durable
 
 
 @contextmanager
-def importing(folder: Path, session: SessionId) -> Iterator[None]:
-    """Mark a session as being imported, after any other import. Only a crash leaves the marker. Raises OSError."""
+def importing(folder: Path, session: SessionId | None) -> Iterator[None]:
+    """Mark a session as being imported, after any other import. Only a crash leaves the marker. Raises OSError.
+
+    The marker states that the source has the chunks, so an import without chunks names no session.
+    """
     durable.make_directory(folder)
     with file_lock(folder):
+        if session is None:
+            yield
+            return
         marker = folder / session.hex()
         durable.touch(marker)
         try:

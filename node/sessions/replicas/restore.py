@@ -37,7 +37,6 @@ from node.store import LegalHoldError, Store
 from node.store.chunks.files import ChunkFiles
 from node.store.chunks.tiers import ChunksUnavailableError
 from node.wallet.vault import Secrets
-from pipeline import durable
 from pipeline.sealing.replica import encode, replica_secret
 
 AT_ONCE: Final = 6
@@ -319,15 +318,7 @@ class ReplicaFetcher:
 
     async def save(self, file: Digest, sealed: bytes) -> None:
         """Store a verified file, in the place of a damaged one if there is one. Raises NoSpaceError, OSError."""
-        path = self._chunks.path(file)
-
-        def write() -> None:
-            if path.exists() and path.stat().st_size == len(sealed):  # `put` would treat it as complete
-                durable.replace(path, sealed)
-            else:
-                self._chunks.put(file, memoryview(sealed))
-
-        await trio.to_thread.run_sync(write)
+        await trio.to_thread.run_sync(self._chunks.repair, file, memoryview(sealed))
 
     async def fetch_missing(
         self, placements: Sequence[Placement], on_fetched: Callable[[int], None], *, read_moved: bool = False

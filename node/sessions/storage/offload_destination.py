@@ -61,9 +61,10 @@ class OffloadDestination:
                 f"recordings of {settings.root} were offloaded, but store.chunks_to is not set: restore that setting"
             )
         self._folder = Path(named) if named.startswith("/") else None
-        s3 = {"region": settings.region, "addressing": settings.addressing}
         try:
-            self._store = store_at(named, settings.keys_file, settings.socks, **s3)
+            self._store = store_at(
+                named, settings.keys_file, settings.socks, region=settings.region, addressing=settings.addressing
+            )
         except CommandError as error:
             raise ChunksUnavailableError(str(error)) from error
         weakref.finalize(self, self._store.close)  # close the connections when the last reader is gone

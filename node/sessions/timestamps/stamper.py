@@ -19,7 +19,7 @@ from consensus.records import pack, unpack
 from node.exits import reason
 from node.home.layout import RecordPaths
 from node.net.endpoints import Endpoint
-from node.sessions.deletions.queries import DELETIONS
+from node.sessions.deletions.authority import own_deletion
 from node.sessions.read_home import open_for_reading
 from node.sessions.timestamps.files import TimestampFiles
 from pipeline.proofs.manifest import Chunk, GapNote, Head, Signed, open_opening
@@ -214,7 +214,7 @@ def pending_jobs(records: RecordPaths, files: TimestampFiles, most: int | None =
     with open_for_reading(records) as reader:
         starts = dict[SessionId, int]()
         for session in sessions:
-            if reader.get(DELETIONS, (session,)) is not None:
+            if own_deletion(reader.get, session) is not None:
                 files.remove(session)
             elif (opening := reader.get("sessions", (session,))) is not None:
                 with suppress(MalformedError):  # a damaged session stays pending, and must not stop a recording

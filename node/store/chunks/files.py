@@ -91,6 +91,15 @@ class ChunkFiles:
         """
         self.put_all([(digest, sealed)], reserve=reserve)
 
+    def repair(self, digest: Digest, sealed: memoryview) -> None:
+        """Store a verified chunk in the place of a damaged copy, if there is one, which stays until then."""
+        if file_size(self.path(digest)) != sealed.nbytes:
+            self.put(digest, sealed)
+            return
+        with translate_disk_full(self._root):
+            self._publish([self._write_temporary(str(self.path(digest)), sealed.cast("B"))])
+            sync(self.path(digest).parent)
+
     def put_all(self, chunks: Iterable[tuple[Digest, memoryview]], *, reserve: bool = False) -> None:
         """Store chunks like `put`, syncing each directory once. If one fails, those before it are still durable."""
         folders = set[str]()

@@ -199,6 +199,12 @@ class TieredChunks(ChunkFiles):
         here = self.path(digest)
         return (here if here.exists() else self._note(digest)).stat().st_mtime
 
+    def repair(self, digest: Digest, sealed: memoryview) -> None:
+        """Store a verified chunk on this disk, and then forget its offloaded copy, which is therefore made again."""
+        super().repair(digest, sealed)
+        with self._lock:
+            self._mark_gone(digest)
+
     def delete(self, digest: Digest) -> None:
         """Delete a chunk locally, and mark its offloaded object for removal by `tidy`."""
         with self._lock:

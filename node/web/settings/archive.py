@@ -12,8 +12,10 @@ from node.exits import UsageError
 from node.health.calls import STATUS
 from node.home.data_directory import Home
 from node.sessions.archive.links import ArchiveLinks, Side
-from node.sessions.archive.manage import LinkRequest, add_link, earlier_sessions, queue_sessions, remove_link
+from node.sessions.archive.manage import LinkRequest, add_link, earlier_sessions, queue_sessions
+from node.sessions.archive.removal import collect_last, remove_link
 from node.sessions.archive.status import archive_status
+from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
 from node.wallet.handover import to_identity
 from node.web.auth import OPERATOR, Form
@@ -97,9 +99,15 @@ async def send_earlier(request: Request, ask: DaemonClientDep, sent: Form) -> Re
 
 @router.post("/remove", dependencies=[requires_owner, logs("archive remove")])
 async def remove_archive(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
-    """Stop delivering or collecting."""
+    """Stop delivering, or collect once more and stop."""
     side: Side = "to" if sent["side"] == "to" else "from"
     key = await ask.run_in_thread(_known, side, sent["node"])
     add_log_details(request, node=key)
+    if side == "from":
+        last = await ask.run_in_thread(lambda home: collect_last(NodeCaller(home, None), key))
+        if last.problem and not sent.get("anyway"):
+            raise UsageError(
+                f"its last deliveries could not be collected ({last.problem}): correct that, or remove it anyway"
+            )
     await ask.run_in_thread(remove_link, side, key)
     return see_other(ADDRESS)

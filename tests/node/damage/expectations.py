@@ -17,7 +17,7 @@ NOT_SWEPT = {
             "networks.others",
             "networks.others/*/network",
         ],
-        "it needs a second node; tests/node/test_archive.py damages it",
+        "it needs a second node; tests/node/archive/test_delivery.py damages it",
     ),
     "importing": "it has files only during an import; tests/node/test_import.py kills one",
     "tor": "tor's own data directory",

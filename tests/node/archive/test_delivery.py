@@ -1,6 +1,7 @@
 """Delivery to an archive through a drop that anyone may read and write, and that loses, cuts and reorders files."""
 
 import errno
+import os
 import random
 import shutil
 from contextlib import nullcontext
@@ -17,11 +18,10 @@ from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.archive import collecting, sending
 from node.sessions.archive.drop import CHUNKS, PARCELS, DropAccess
 from node.sessions.archive.links import ArchiveLinks
-from node.sessions.archive.status import delivery_findings
 from node.sessions.calls import KEEP_RECEIVED
+from node.sessions.index.entry_view import STAMP, VIEW
 from node.sessions.index.metadata_archive import Dossier
 from node.sessions.received.keeping import Arrival, ReceivedSessions
-from node.sessions.recording import recovery
 from node.sessions.records import Row
 from node.sessions.timestamps.files import TimestampFiles
 from node.store import reading
@@ -29,56 +29,12 @@ from node.wallet.handover import to_identity
 from node.wallet.passphrases import unlock
 from pipeline.clock import wall_ms
 from pipeline.proofs.timestamps import MANIFEST
+from tests.node.archive.steps import exchange, expire, findings, linked, objects
 from tests.node.backup.fake_s3 import KEYS, fake_s3
 from tests.pipeline.authorities import CA, TIME_STAMPING, certify, stamp
 from tests.pipeline.sessions import small
 
 pytestmark = pytest.mark.component
-
-
-@pytest.fixture
-def drop(tmp_path):
-    (tmp_path / "drop").mkdir()
-    return tmp_path / "drop"
-
-
-@pytest.fixture
-def office(computer):
-    return computer("office")
-
-
-@pytest.fixture
-def ann(computer, office, drop):
-    return linked(computer("ann"), office, drop)
-
-
-def linked(workstation, office, drop, *options):
-    workstation("archive", "add", office.key, "--to", drop, "--name", "Office", *options)
-    office("archive", "accept", workstation.home.path.name, workstation.key, "--from", drop, *options)
-    return workstation
-
-
-def exchange(workstation, office, rounds=2):
-    for _ in range(rounds):
-        sending.deliver(workstation.caller)
-        collecting.collect(office.caller)
-
-
-def objects(drop, kind="*"):
-    return sorted(drop.glob(f"*/{kind}/*"))
-
-
-def findings(machine, days=0):
-    return {finding.code: finding.mend for finding in delivery_findings(machine.home, wall_ms() + days * DAY_MS)}
-
-
-def expire(machine, monkeypatch):
-    """Apply a retention of one day, a week from now and again after the notice."""
-    machine("store", "retention", "1 day")
-    for days in (7, 9):
-        monkeypatch.setattr(recovery, "wall_ms", lambda days=days: wall_ms() + days * DAY_MS)
-        machine("recover")
-    monkeypatch.setattr(recovery, "wall_ms", wall_ms)
 
 
 def test_new_recordings_arrive_and_earlier_ones_only_on_request(computer, office, drop):
@@ -268,7 +224,7 @@ def test_only_a_drop_without_modes_may_refuse_to_share_an_object(number, has_mod
         raise OSError(number, "refused")
 
     store = DirectoryObjectStore(drop, is_shared=True)
-    monkeypatch.setattr(type(drop), "chmod", refuse)
+    monkeypatch.setattr(os, "chmod", refuse)
     with pytest.raises(CommandError, match="cannot write to") if has_modes else nullcontext():
         store.put("a/b", b"sealed")
     assert store.names("a") == ({} if has_modes else {"a/b": 6})
@@ -375,9 +331,12 @@ def test_damaged_files_are_named_and_cost_no_recording(ann, office, drop):
 def test_an_idle_round_reads_no_session(ann, office, monkeypatch):
     ann.record()
     exchange(ann, office, 3)
-    for method in ("get", "scan", "scan_ids"):
+    rows, get = [], reading.Reader.get
+    monkeypatch.setattr(reading.Reader, "get", lambda reader, *row: rows.append(row) or get(reader, *row))
+    for method in ("scan", "scan_ids"):
         monkeypatch.setattr(reading.Reader, method, None)
     exchange(ann, office, 1)
+    assert rows == [(VIEW, STAMP)]
 
 
 def test_a_bucket_is_a_drop(computer, office, tmp_path):
@@ -467,6 +426,7 @@ def test_deliveries_survive_a_drop_that_loses_cuts_and_reorders_files(seed, comp
 
 
 def test_random_deliveries_find_a_receipt_that_precedes_the_import(computer, tmp_path, monkeypatch):
-    monkeypatch.setattr(collecting._Collection, "_import", lambda *_: True)
+    monkeypatch.setattr(collecting._Collection, "_import", lambda *_: None)
+    monkeypatch.setattr(collecting, "is_playable", lambda *_, **__: True)
     with pytest.raises(AssertionError, match="called delivered"):
         random_deliveries(0, computer, tmp_path, monkeypatch)

@@ -1,0 +1,69 @@
+"""Labels follow a recording to its archive, until someone there gives it another.
+
+The last bytes of a parcel's `proofs` are a digest of its label, so the workstation's marker of a delivery shows which
+label the archive has seen. An empty label is never sent on: a restore or a deletion may be all that has emptied it.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from blake3 import blake3
+
+from consensus.ids import Digest, Millis, SessionId
+from node.sessions.archive.links import ArchiveLinks
+from node.sessions.archive.rounds import stored_row
+from node.sessions.calls import ANNOTATIONS, LABEL, AnnotationsArguments, SessionTextArguments
+from node.sessions.index.entry_view import STAMP, VIEW
+from node.sessions.listing import ASKED_MAX
+from node.sessions.local import LocalSessions
+from node.sessions.local_fallback import NodeCaller
+
+_DIGEST_BYTES: Final = 8
+
+
+def _digest(session: SessionId, label: str) -> bytes:
+    return blake3(session + label.encode()).digest(_DIGEST_BYTES)
+
+
+def proofs_digest(session: SessionId, proofs: bytes, label: str) -> Digest:
+    """Return the `proofs` of a parcel."""
+    digest = blake3(proofs).digest()
+    return Digest(digest[:-_DIGEST_BYTES] + _digest(session, label) if label else digest)
+
+
+def read_labels(caller: NodeCaller, sessions: Sequence[SessionId] | None) -> dict[SessionId, str]:
+    """Return the labels of some sessions, or of all, and perhaps of others. Raises CommandError."""
+    if sessions is not None and not sessions:
+        return {}
+    asked = AnnotationsArguments()
+    if sessions is not None and len(sessions) <= ASKED_MAX:
+        asked["sessions"] = [session.hex() for session in sessions]
+    entries = caller.ask(ANNOTATIONS, asked)["sessions"]
+    return {SessionId(bytes.fromhex(entry["session"])): entry["label"] for entry in entries if entry["label"]}
+
+
+def queue_new_labels(caller: NodeCaller, key: str, now: Millis) -> None:
+    """On a workstation, queue the delivered sessions whose labels an archive has not seen, if the index has changed."""
+    local = LocalSessions.of(caller.home)
+    links, stamp = local.links, (stored_row(local, VIEW, STAMP) or b"").hex()
+    if stamp == links.last_round("to", key).labels:
+        return
+    for session, label in read_labels(caller, None).items():
+        is_seen = (links.confirmed(key, session) or b"").endswith(_digest(session, label))
+        if not is_seen and links.state(key, session) == "delivered":
+            links.mark("changed", key, session)
+    links.save_round("to", key, replace(links.last_round("to", key), labels=stamp), now)
+
+
+def follow_label(caller: NodeCaller, key: str, session: SessionId, label: str) -> None:
+    """On an archive, take a source's label, unless the library has one of its own. Raises CommandError, OSError."""
+    links = ArchiveLinks(caller.home.archive)
+    former = links.read("labelled", key, session)
+    if former == _digest(session, label):
+        return
+    present = read_labels(caller, [session]).get(session, "")
+    is_from_source = _digest(session, present) == former if former else not present
+    if is_from_source:
+        caller.ask(LABEL, SessionTextArguments(session=session.hex(), text=label))
+    links.mark("labelled", key, session, _digest(session, label))
