@@ -85,6 +85,7 @@ SCRIPTS = {
         f"a name {PEER} ''",
         "a web account add ann --role auditor --account-passphrase-file phrase",
         "a web account recovery-codes ann",
+        "a web account limit ann --recorder this",
         "a web account remove ann",
         "a web token add dashboard --scope read:sessions",
         "a web token revoke dashboard",

@@ -137,6 +137,9 @@ def test_a_selection_says_what_it_did_not_match(firm, capsys):
         for option in ("--recorder", "--guest", "--containing"):
             terminal(*command, option, "\u0301", code=USAGE)
     assert not (firm.home.path.parent / "none").exists()
+    for word, workstation, is_unmatched in (("shift", "eve", True), ("marmalade", "bob", False)):
+        assert terminal("search", word, "--recorder", workstation)["sessions"] == []
+        assert ("no session matches the filters" in terminal.errors) == is_unmatched
     assert ids(terminal("hold", "--recorder", "bob", "--recorder", "eve")) == sorted(firm.of("bob"))
     assert "workstation 'eve': this library has ann, bob, cy, this" in terminal.errors
     terminal("hold", "--search", "bob")

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator
 from contextlib import suppress
 
-from node.commands.library.session_filters import add_search_filters, read_filters
+from node.commands.library.session_filters import add_search_filters, has_filters, read_filters, warn_of_omissions
 from node.commands.options import SESSION_HELP, CommandParser, logged
 from node.control.client import ask
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
@@ -20,7 +20,7 @@ from node.search.calls import (
     SearchResults,
 )
 from node.search.languages import ocr_state, packages
-from node.search.selecting import search_selection
+from node.search.selecting import search_selection, select_sessions
 from node.sessions.local_fallback import NodeCaller
 from node.text import value_parsers
 from node.text.console import Console, clock, format_count, format_time
@@ -46,7 +46,13 @@ def _search(args: argparse.Namespace, home: Home, console: Console) -> int:
     arguments = SearchArguments(
         query=query, content=True, kind=args.kind or "", session=args.session or "", limit=args.limit, after=args.after
     )
-    results = search_selection(home, read_filters(args), arguments, NodeCaller(home, args.passphrase_file))
+    wanted, caller = read_filters(args), NodeCaller(home, args.passphrase_file)
+    results = search_selection(home, wanted, arguments, caller)
+    if has_filters(args) and (wanted.guest or not results["sessions"]):
+        listed = select_sessions(home, wanted, caller)
+        warn_of_omissions(home, wanted, listed, console)
+        if not listed.rows:
+            console.warn("no session matches the filters: `lucid-node sessions` lists all")
     if query:
         for line in _result_lines(results, PeerNames(home.names), is_one_session=bool(args.session)):
             console.say(line)
