@@ -20,6 +20,7 @@ _UNSYNCED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
 _IS_WINDOWS: Final = bool(sys.platform == "win32")
 _CREATE: Final = os.O_CREAT | os.O_EXCL | os.O_WRONLY | getattr(os, "O_BINARY", 0)
 """Without O_BINARY, Windows translates line ends. Python itself keeps child processes from inheriting a descriptor."""
+_PRIVATE: Final = 0o600
 _AT_FDCWD: Final = -100
 _NOREPLACE: Final = 1
 
@@ -123,9 +124,9 @@ def replace(file: Path, data: bytes, mode: int = 0o600, prepare: Prepare | None 
 def put(file: Path, data: bytes, prepare: Prepare | None = None) -> None:
     """Create or replace a file. Unlike `replace`, this does not read the whole directory for a new one."""
     try:
-        create(file, data, prepare=prepare)
+        create(file, data, _PRIVATE, prepare)
     except FileExistsError:
-        replace(file, data, prepare=prepare)
+        replace(file, data, _PRIVATE, prepare)
 
 
 def rename(source: Path, target: Path) -> None:
