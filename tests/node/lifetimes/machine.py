@@ -27,7 +27,7 @@ workstations = st.sampled_from(["ann", "ann", "bob"])
 parties = st.sampled_from(["office", "office", "ann", "ann", "bob", "laptop"])
 FATES = ("kept", "sent", "delivered", "backed up", "deleted")
 fates = st.sampled_from(FATES)
-mishaps = st.sampled_from([None, None, "workstation", "archive", "wipe"])
+mishaps = st.sampled_from([None, None, "workstation", "archive", "wipe", "damage"])
 picks = st.integers(0, 2)
 """A recording, counted from the newest."""
 ANY_OUTCOME = (0, 1)
@@ -112,6 +112,8 @@ class Lifetime(RuleBasedStateMachine):
         machine = {"workstation": self._party(name), "archive": self.office}.get(mishap)
         if (machine, "blue") in self.saved:
             self._restore_and(machine, "blue", "swap disks")
+        elif mishap == "damage":
+            self.damage_archive(0, removes=False, then="send again")
         elif mishap == "wipe" and len(self.retired) < RETIRED_MAX:
             self.reinstall(name)
 
