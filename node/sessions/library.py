@@ -68,7 +68,12 @@ class SessionLibrary:
         return SessionStorage(self.chunks, StoreLedger(self.store, session), self.journals.ensure(session))
 
     async def note_returned(self, session: SessionId) -> None:
-        """Tell the source or the archives of a session that has come back from a backup. Raises OSError."""
+        """Tell the source or the archives of a session that has come back from a backup or the network.
+
+        Raises OSError and UnavailableError.
+        """
+        if not self.links.path.exists():
+            return
         opening, received = self.store.peek("sessions", (session,)), self.store.peek(RECEIVED, (session,))
         if received is not None:
             await trio.to_thread.run_sync(self.links.note_news, session, received)

@@ -265,6 +265,8 @@ class Restoration:
                 progress.sessions += 1
                 self.on_restored(session)
                 self._log.info("session.restored", session=session, chunks=sum(row.table == "chunks" for row in rows))
+            for session in sessions:
+                await self._library.note_returned(session)
 
     async def _restore_session(self, pointers: Sequence[Placement], progress: RestoreProgress) -> None:
         session = pointers[0].session
