@@ -31,7 +31,7 @@ CHECKSUMS: Final = "SHA256SUMS"
 FAILURES: Final = "NOT EXPORTED.txt"
 _COLUMNS: Final = (
     *("number", "status", "file", "session", "workstation", "guests", "label", "started", "ended"),
-    *("bytes", "sha256", "fingerprint", "problem"),
+    *("ended_early", "bytes", "sha256", "fingerprint", "problem"),
 )
 _FAULTS: Final = (CommandError, OSError, MalformedError, DamagedChunkError, MalformedVideoError)
 """What a damaged, incomplete or unreadable recording can raise."""
@@ -65,6 +65,8 @@ class BatchEntry:
     recorder_name: str = ""
     fingerprint: str = ""
     guests: tuple[str, ...] = ()
+    has_ended_early: bool = False
+    """Whether a crash or a failure has ended the recording."""
 
     @property
     def workstation(self) -> str:
@@ -113,6 +115,7 @@ def _described(reader: Reader, names: PeerNames, entry: BatchEntry) -> BatchEntr
         names.get(opening.identity.hex()),
         fingerprint(NodeId(opening.identity)),
         (device,) if device else tuple(names.get(key) or key[:12] for key in keys),
+        manifest is not None and not manifest.complete,
     )
 
 
@@ -213,6 +216,7 @@ def _rows(number: int, outcome: BatchOutcome) -> list[dict[str, Cell]]:
         "workstation": entry.workstation,
         "guests": ", ".join(entry.guests),
         "label": entry.label,
+        "ended_early": "yes" if entry.has_ended_early else "",
         "started": _time(entry.started),
         "ended": _time(entry.ended),
         "fingerprint": entry.fingerprint,

@@ -132,6 +132,8 @@ def _unpack(name: str, stack: contextlib.ExitStack) -> _Source:
             raise PackagingError(f"the exhibit has no {PROOF}: ask for the original")
         name = os.path.join(name, PROOF) if os.path.isdir(name) else name
         return _Source(name, _version(name), Unpacked(given.proof), given)
+    if os.path.isdir(name):
+        raise UnavailableError(f"{name} is a directory, but no exhibit: import each of its files by itself")
     name, file = stack.enter_context(open_bundle_file(name))
     if file.problem is not None:
         raise PackagingError(file.problem, file.cause or PackagingCause.DAMAGED)

@@ -10,6 +10,7 @@ from node.exits import ErrorId, NotFoundError, UsageError
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.search.selecting import select_sessions
+from node.sessions.archive.status import sources_with_more
 from node.sessions.listing import STATES, ListedSession, Selection, SessionList, is_changeable
 from node.sessions.workstations import THIS, Workstation, is_node_prefix, source_workstations, workstation_of
 from node.text import value_parsers
@@ -67,6 +68,12 @@ def matching_sessions(
     if in_local_time != wanted:
         _warn_of_local_time(console, rows, select_sessions(caller.home, in_local_time, caller).rows)
     warn_of_omissions(caller.home, wanted, listed, console)
+    if behind := sources_with_more(caller.home, wanted):
+        console.warn(
+            f"recordings of {', '.join(behind)} have not arrived, and may match too: "
+            "`lucid-node archive status` says why; repeat this command afterwards"
+        )
+        console.json_warnings["not_arrived_from"] = behind
     if not rows:
         if args.since is not None and args.until is not None and args.since >= args.until:
             raise NotFoundError("--since is later than --until: swap the dates", ErrorId.DATES_REVERSED)

@@ -36,6 +36,9 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     for row in state["archives"]:
         counts = f"{row['sessions']} delivered, {row['waiting']} waiting"
         console.say(f"Archive {row['name']}: {counts}", *_details(row))
+        if earlier := row["earlier"]:
+            count = format_count(earlier, "earlier recording")
+            console.say(f"  it lacks {count}: to deliver those, run `lucid-node archive send --all`")
     for row in state["sources"]:
         counts = f"{format_count(row['sessions'], 'recording')}, {size(row['bytes'] or 0)} of {size(row['limit'])}"
         console.say(f"Source {row['name']}: {counts}", *_details(row))
@@ -150,11 +153,13 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _print_round(results: "list[RoundResult]", console: Console, done: str, waiting: str) -> int:
     for result in results:
-        rest = f", {result.waiting} {waiting}" if result.waiting else ""
+        rest = f", {len(result.repaired)} repaired" if result.repaired else ""
+        rest += f", {result.waiting} {waiting}" if result.waiting else ""
         console.say(f"{result.name}: {format_count(len(result.done), 'recording')} {done}{rest}.")
         if result.problem:
             console.warn(f"{result.name}: {result.problem}")
-    console.result({"rounds": [result._asdict() for result in results]})
+    rounds = [{name: value for name, value in one._asdict().items() if value or name != "repaired"} for one in results]
+    console.result({"rounds": rounds})
     return NO if any(result.problem for result in results) else DONE
 
 
@@ -164,7 +169,7 @@ def remove(args: argparse.Namespace, home: Home, console: Console) -> int:
     from node.sessions.archive.removal import collect_last, remove_link
 
     side, key = find_link(home, args.name)
-    owed = len(ArchiveLinks(home.archive).sessions("owed", key)) if side == "to" else 0
+    owed = len(ArchiveLinks(home.archive).awaited(key)) if side == "to" else 0
     last = collect_last(NodeCaller(home, args.passphrase_file), key) if side == "from" else None
     question = ""
     if owed:

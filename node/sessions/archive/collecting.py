@@ -12,6 +12,7 @@ from consensus.records import pack, unpack
 from node.admin_log.entries import NODE, SUCCEEDED, AdminEvent
 from node.admin_log.writer import AdminLog
 from node.exits import CheckFailedError, CommandError, UnavailableError
+from node.home.trial_restore import is_restored
 from node.sessions.archive.drop import (
     CHUNKS,
     PARCELS,
@@ -27,7 +28,7 @@ from node.sessions.archive.drop import (
     receipt_name,
 )
 from node.sessions.archive.labels import follow_label
-from node.sessions.archive.links import Counterpart
+from node.sessions.archive.links import ALL_SOURCES, Counterpart, Round
 from node.sessions.archive.notices import open_erasure, publish_notices
 from node.sessions.archive.rounds import RoundResult, join_problems, run_rounds, stored_row
 from node.sessions.archive.sending import HEARTBEAT_MS
@@ -103,16 +104,17 @@ class _Collection:
         self._used = used
         self._progress = progress
         self._added = list[SessionId]()
+        self._repaired = list[SessionId]()
         self._damaged = list[str]()
 
     def run(self, now: Callable[[], Millis]) -> RoundResult:
         drop, links, key = self._drop, self._local.links, self._link.key
         installation = self._installation(now())
         report = drop.record(DropReport, REPORT, own=True)
-        is_restored = report is not None and report.installation != installation
+        are_outdated = report is not None and report.installation != installation
         parcels = {receipt_name(name): name for name in drop.names(PARCELS)}
         for name in drop.names(RECEIPTS, own=True):
-            if is_restored or name not in parcels or not self._is_still_true(name):
+            if are_outdated or name not in parcels or not self._is_still_true(name):
                 drop.remove(name)
         unanswered = {receipt: name for receipt, name in parcels.items() if receipt not in drop.ours}
         count_round = cache(lambda: self._count_round(now()))
@@ -133,17 +135,21 @@ class _Collection:
         waiting = sum(receipt not in drop.ours for receipt in unanswered)
         links.save_round("from", key, replace(links.last_round("from", key), waiting=waiting), now())
         drop.report(now(), join_problems(problems), self._damaged, HEARTBEAT_MS, installation)
+        if is_restored(self._caller.home.backups) or links.last_round("from", ALL_SOURCES).rolled_back:
+            drop.announce_restore(self._caller.unlock().identity, installation)
         publish_notices(self._caller, key, drop, count_round)
-        return RoundResult(self._link.name, tuple(self._added), incomplete, join_problems(problems))
+        return RoundResult(
+            self._link.name, tuple(self._added), incomplete, join_problems(problems), tuple(self._repaired)
+        )
 
     def _installation(self, now: Millis) -> int:
-        """Return a number that changes when this archive is restored, or when an earlier copy of it is put back."""
+        """Return a number that grows when this archive is restored, or when an earlier copy of it is put back."""
         links, key = self._local.links, self._link.key
         last, tally = links.last_round("from", key), self._drop.record(DropTally, TALLY, own=True)
         if tally is not None and tally.rounds > last.tally:
-            last = replace(last, tally=tally.rounds, rolled_back=now)
-            links.save_round("from", key, last, now)
-        return max(self._caller.home.keys_since(), last.rolled_back)
+            links.save_round("from", ALL_SOURCES, Round(rolled_back=now), now)
+            links.save_round("from", key, replace(last, tally=tally.rounds), now)
+        return max(self._caller.home.keys_since(), links.last_round("from", ALL_SOURCES).rolled_back)
 
     def _count_round(self, now: Millis) -> None:
         """Raise the tally, first on this disk, so that a power cut does not look like a restore."""
@@ -197,8 +203,8 @@ class _Collection:
         is_erased = own_deletion(self._get, session) is not None
         if parcel.has_recording and not (has_recording or is_erased):
             raise CheckFailedError("the library's copy cannot be played, and this delivery does not repair it")
-        if has_recording and parcel.label:
-            follow_label(self._caller, key, session, parcel.label)
+        if has_recording and parcel.label and follow_label(self._caller, key, session, parcel.label):
+            self._log("label", session)
         origin = read_received(self._get(RECEIVED, (session,)))
         has_forgotten = origin is not None and bool(origin.source_deletion) and verdict.deletion is None
         if has_forgotten or (is_erased and not parcel.erasure):
@@ -218,7 +224,7 @@ class _Collection:
         read = self._read if parcel.has_recording and not erasure else None
         incoming = IncomingSession(verdict, holder, read, parcel.network_file, parcel.label, deletion, erasure)
         try:
-            outcome = take_in(self._caller, incoming, self._progress, lambda: self._check_space(needed)).outcome
+            intake = take_in(self._caller, incoming, self._progress, lambda: self._check_space(needed))
         except (NoRecordingError, RemovedSessionError):
             return
         except OtherVersionError as error:
@@ -226,8 +232,9 @@ class _Collection:
                 raise
             self._log("other version", session)
             return
-        is_new = outcome == "added"
-        if is_new or (deletion and outcome == "updated"):
+        is_new = intake.outcome == "added"
+        self._repaired += [session] if intake.is_repaired else []
+        if is_new or (deletion and intake.outcome == "updated"):
             self._log("source deleted" if deletion else "delete" if erasure else "receive", session)
         if is_new:
             self._used()[self._link.key] += needed
@@ -268,8 +275,9 @@ class _Collection:
         link = self._link
         if self._used()[link.key] + needed > link.limit:
             raise UnavailableError(
-                f"{link.name} has used up its {size(link.limit)} in the archive: delete sessions there, or run "
-                "`lucid-node archive accept NAME KEY --from PLACE --limit SIZE` there with a higher limit"
+                f"{link.name} has used up its {size(link.limit)} in the archive, or would exceed it: "
+                "delete sessions there, or run `lucid-node archive accept NAME KEY --from PLACE --limit SIZE` there "
+                "with a higher limit"
             )
 
     def _log(self, action: str, session: SessionId) -> None:

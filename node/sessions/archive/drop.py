@@ -11,6 +11,7 @@
                            tally           DropTally
     workstation's prefix   notices/NAME    empty: it has stored the notice of that name
     both                   report          DropReport
+    a restored archive's   restored        Signed{RestoreNotice}, for every node that knows the archive's key
 
 Names are keyed hashes. Each side writes and removes only below its own prefix, so two users can share a directory, and
 a program that copies it in both directions meets no conflict. An object that is cut short or missing has not arrived.
@@ -18,7 +19,7 @@ a program that copies it in both directions meets no conflict. An object that is
 
 import re
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
@@ -26,15 +27,16 @@ from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
 from blake3 import blake3
 
 from consensus.encoding import MalformedError, encode
-from consensus.ids import Digest, Millis, SessionId
+from consensus.ids import NO_NETWORK, Digest, Millis, SessionId
 from consensus.records import Added, Most, Size, pack, unpack
-from consensus.signing import KeyPair
+from consensus.signing import KeyPair, verify
 from node.home import disks
 from node.home.data_directory import Home
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore, store_at
 from node.objectstore.errors import ObjectNotFoundError, ObjectUnreadableError
 from node.sessions.archive.links import Counterpart, Side
 from node.wallet.handover import shared_secret
+from pipeline.proofs.manifest import Signed
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey, expand, extract
 
 LABEL: Final = b"lucid/drop/v1"
@@ -43,6 +45,8 @@ CHUNKS: Final = "chunks"
 PARCELS: Final = "parcels"
 RECEIPTS: Final = "receipts"
 NOTICES: Final = "notices"
+RESTORED: Final = "restored"
+RESTORE_DOMAIN: Final = "archive-restore"
 REPORT: Final = "report"
 TALLY: Final = "tally"
 PARCEL_BYTES_MAX: Final = 256 << 20
@@ -122,6 +126,14 @@ class DropReport:
     """Changes when an archive is restored from a backup, and may lack what it has confirmed."""
 
 
+@dataclass(frozen=True, slots=True)
+class RestoreNotice:
+    """An archive's word to the sources that it has forgotten, because its backup is older than their links."""
+
+    VERSION: ClassVar = 1
+    installation: int
+
+
 class _Direction(NamedTuple):
     prefix: str
     name_key: bytes
@@ -140,6 +152,9 @@ class DropAccess:
     def __init__(self, store: ObjectStore, identity: KeyPair, side: Side, other: bytes) -> None:
         secret = extract(LABEL, shared_secret(identity, other))
         self._store = store
+        archive = other if side == "to" else identity.public
+        self._archive, self._is_archive = archive, side == "from"
+        self._public = _Direction.derive(extract(LABEL, archive), archive, b"", "from")
         self._ours = _Direction.derive(secret, identity.public, other, side)
         self._theirs = _Direction.derive(secret, other, identity.public, "from" if side == "to" else "to")
         self._name_key = (self._ours if side == "to" else self._theirs).name_key
@@ -177,6 +192,8 @@ class DropAccess:
         if isinstance(self._store, DirectoryObjectStore):
             self._store.remove_leftovers(self._ours.prefix)
             self._store.share_again(self._ours.prefix)
+            if self._is_archive:
+                self._store.share_again(self._public.prefix)
 
     def names(self, kind: str, *, own: bool = False) -> list[str]:
         """Return the names of the other side's objects of one kind, or with `own`, of this side's."""
@@ -197,6 +214,24 @@ class DropAccess:
         """Return the record in an object, like `get`. Raises MalformedError for one of a newer release."""
         content = self.get(name, PARCEL_BYTES_MAX if kind is Parcel else _SMALL_BYTES, own=own)
         return None if content is None else unpack(kind, content)
+
+    def announce_restore(self, identity: KeyPair, installation: int) -> None:
+        """On an archive, tell every workstation that knows its key of the present installation."""
+        if self.announced_restore() != installation:
+            body = pack(RestoreNotice(installation))
+            signed = pack(Signed(body, identity.sign(RESTORE_DOMAIN, NO_NETWORK, body)))
+            self._store.put(f"{self._public.prefix}/{RESTORED}", self._public.key.seal(signed, RESTORED.encode()))
+
+    def announced_restore(self) -> int:
+        """Return the installation that the archive has announced, or 0."""
+        name = f"{self._public.prefix}/{RESTORED}"
+        if not RecordKey.OVERHEAD <= self._store.names(name).get(name, 0) <= _SMALL_BYTES:
+            return 0
+        with suppress(ObjectNotFoundError, ObjectUnreadableError, ChunkAuthenticationError, MalformedError):
+            signed = unpack(Signed, self._public.key.open(self._store.get(name), RESTORED.encode()))
+            if verify(self._archive, signed.signature, RESTORE_DOMAIN, NO_NETWORK, signed.body):
+                return unpack(RestoreNotice, signed.body).installation
+        return 0
 
     def report(self, now: Millis, problem: str, damaged: list[str], repeat_ms: int, installation: int = 0) -> None:
         """Write this side's report, if it differs from the one in the drop or that is older than `repeat_ms`."""

@@ -18,6 +18,7 @@ from node.sessions.index.entry_view import STAMP, VIEW
 from node.sessions.listing import ASKED_MAX
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller
+from node.sessions.records import HOLDS
 
 _DIGEST_BYTES: Final = 8
 
@@ -56,14 +57,20 @@ def queue_new_labels(caller: NodeCaller, key: str, now: Millis) -> None:
     links.save_round("to", key, replace(links.last_round("to", key), labels=stamp), now)
 
 
-def follow_label(caller: NodeCaller, key: str, session: SessionId, label: str) -> None:
-    """On an archive, take a source's label, unless the library has one of its own. Raises CommandError, OSError."""
+def follow_label(caller: NodeCaller, key: str, session: SessionId, label: str) -> bool:
+    """On an archive, take a source's label, and return whether that has changed anything.
+
+    The library's own label stays, and so does any label of a session on legal hold. Raises CommandError, OSError.
+    """
     links = ArchiveLinks(caller.home.archive)
     former = links.read("labelled", key, session)
     if former == _digest(session, label):
-        return
+        return False
     present = read_labels(caller, [session]).get(session, "")
     is_from_source = _digest(session, present) == former if former else not present
-    if is_from_source:
+    is_held = stored_row(LocalSessions.of(caller.home), HOLDS, (session,)) is not None
+    is_changed = is_from_source and present != label and not (present and is_held)
+    if is_changed:
         caller.ask(LABEL, SessionTextArguments(session=session.hex(), text=label))
     links.mark("labelled", key, session, _digest(session, label))
+    return is_changed

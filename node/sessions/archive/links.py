@@ -47,6 +47,8 @@ LOST_THERE: Final = b"lost"
 """The archive has had the recording, and cannot play it."""
 IN_DOUBT: Final = b"in doubt"
 """The archive has confirmed the recording, but has been restored or has reported damage since."""
+ALL_SOURCES: Final = "all"
+"""In place of a key, for the Round with what holds for every source."""
 _DIGEST_BYTES: Final = 32
 _ID: Final = re.compile("[0-9a-f]{64}")
 
@@ -91,7 +93,9 @@ class Round:
     tally: int = 0
     """On an archive, the number of rounds that have answered something. The drop has it too."""
     rolled_back: int = 0
-    """When the drop last had a higher tally, because an earlier copy of the data directory had been put back."""
+    """For ALL_SOURCES: when a drop last had a higher tally, because an earlier copy of this directory was put back."""
+    their_restore: int = 0
+    """On a workstation, the last restore of the archive for which its confirmations were put in doubt."""
     is_separate: bool = False
     """Whether the drop is a directory on a disk or share of its own."""
 

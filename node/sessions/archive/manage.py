@@ -23,14 +23,14 @@ from node.objectstore.versions import has_versioning
 from node.sessions.archive.drop import is_separate, open_store
 from node.sessions.archive.links import ArchiveLinks, Counterpart, Side
 from node.sessions.archive.removal import clear_drop
-from node.sessions.archive.status import versioning_warning
+from node.sessions.archive.status import unqueued_sessions, versioning_warning
 from node.sessions.library import close_interrupted
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.open_home import open_for_writing
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.recording.failures import explained_failures
 from node.sessions.recording.journal_lock import is_recording
-from node.sessions.records import has_own_recording, sessions
+from node.sessions.records import has_own_recording
 from node.store import StoreBusyError
 from node.store.reading import has_store
 from node.text.ordinary_text import fold_text, is_ordinary_line, normalise_text
@@ -198,13 +198,9 @@ def close_interrupted_sessions(caller: NodeCaller) -> None:
 
 def earlier_sessions(home: Home, key: str, named: Sequence[str] | None) -> list[SessionId]:
     """Return the named sessions, or with None all own ones that an archive neither has nor awaits."""
-    if named is None and not has_store(home.store):
-        return []
-    links = ArchiveLinks(home.archive)
+    if named is None:
+        return unqueued_sessions(home, key)
     with open_for_reading(home.records) as reader:
-        if named is None:
-            queued = {*links.sessions("delivered", key), *links.sessions("owed", key)}
-            return [each for each in sessions(reader) if each not in queued and has_own_recording(reader.get, each)]
         chosen = [*dict.fromkeys(resolve_session(reader, name) for name in named)]
         for session in chosen:
             if not has_own_recording(reader.get, session):

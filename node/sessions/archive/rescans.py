@@ -53,3 +53,18 @@ def ask_again_after_restore(links: ArchiveLinks, key: str, report: DropReport | 
     for session in {*links.sessions("delivered", key), *owed}:
         links.doubt(key, session)
     links.save_round("to", key, replace(last, their_installation=report.installation), now)
+
+
+def notice_being_forgotten(links: ArchiveLinks, key: str, drop: DropAccess, now: Millis) -> str:
+    """Doubt the confirmations of an archive that was restored and has not reported since. Return that as a problem."""
+    last, restored = links.last_round("to", key), drop.announced_restore()
+    if not last.their_installation or restored <= last.their_installation:
+        return ""
+    if restored != last.their_restore:
+        for session in links.sessions("delivered", key):
+            links.doubt(key, session)
+        links.save_round("to", key, replace(last, their_restore=restored), now)
+    return (
+        "it was restored from a backup, and has not answered this node since: "
+        "run `lucid-node archive accept NAME KEY --from PLACE` there again"
+    )

@@ -35,6 +35,8 @@ class RoundResult(NamedTuple):
     waiting: int = 0
     """The closed recordings that are not delivered yet, or the parcels that have not arrived completely."""
     problem: str = ""
+    repaired: tuple[SessionId, ...] = ()
+    """The recordings whose damaged or missing chunks were replaced."""
 
 
 def join_problems(problems: list[str]) -> str:

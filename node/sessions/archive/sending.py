@@ -28,7 +28,7 @@ from node.sessions.archive.drop import (
 )
 from node.sessions.archive.labels import proofs_digest, queue_new_labels, read_labels
 from node.sessions.archive.links import DELETED_THERE, IN_DOUBT, LOST_THERE, Counterpart
-from node.sessions.archive.rescans import ask_again_after_restore, rescan_after_change
+from node.sessions.archive.rescans import ask_again_after_restore, notice_being_forgotten, rescan_after_change
 from node.sessions.archive.rounds import RoundResult, join_problems, run_rounds
 from node.sessions.archive.status import has_begun, workstation_findings
 from node.sessions.deletions.queries import DELETIONS
@@ -102,6 +102,8 @@ class _Delivery:
         rescan_after_change(self._caller.home, self._link, drop, self._now())
         ask_again_after_restore(self._links, self._link.key, theirs, self._now())
         answers.read()
+        if forgotten := notice_being_forgotten(self._links, self._link.key, drop, self._now()):
+            self._problems.append(forgotten)
         clearing = DropClearing(self._local, self._link.key, drop, answers.receipts, damaged)
         if has_store(self._local.records.store):
             answers.apply_undone_deletions()

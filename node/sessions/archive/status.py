@@ -17,10 +17,12 @@ from node.sessions.deletions.age import session_end
 from node.sessions.deletions.authority import GetRow
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.id_prefix import name_sessions
+from node.sessions.listing import Selection
 from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.sessions.received.rows import RECEIVED, SessionOrigin
-from node.sessions.records import WRITTEN, sessions_in
+from node.sessions.records import WRITTEN, has_own_recording, sessions, sessions_in
+from node.sessions.workstations import Workstation
 from node.store.reading import has_store
 from node.text.console import format_count, format_time
 from pipeline.proofs.fingerprint import fingerprint
@@ -51,6 +53,8 @@ class CounterpartStatus(TypedDict):
     """The recordings that were delivered to it, or that the library has from it."""
     waiting: int | None
     """For an archive: the recordings that it has not confirmed, also those that have not ended."""
+    earlier: int | None
+    """For an archive: the recordings from before it was added, which it gets only on request."""
     bytes: int | None
     """For a source: the space that counts against its limit."""
     problem: str | None
@@ -99,6 +103,7 @@ def archive_status(home: Home) -> ArchiveStatus:
             "heard": last.heard or None,
             "sessions": links.count_delivered(link.key) if side == "to" else received.sessions,
             "waiting": len(waiting_sessions(home, link.key)) if side == "to" else None,
+            "earlier": len(unqueued_sessions(home, link.key)) if side == "to" else None,
             "bytes": None if side == "to" else received.size,
             "problem": last.problem or None,
             "their_problem": last.their_problem or None,
@@ -109,6 +114,24 @@ def archive_status(home: Home) -> ArchiveStatus:
         "archives": [row("to", link) for link in links.readable("to")],
         "sources": [row("from", link) for link in links.readable("from")],
     }
+
+
+def sources_with_more(home: Home, wanted: Selection) -> list[str]:
+    """Return the names of the selected sources whose deliveries are known to be held up. Raises CommandError."""
+    links = ArchiveLinks(home.archive)
+    sources = (link for link in links.readable("from") if wanted.matches_workstation(Workstation(link.key, link.name)))
+    rounds = ((link.name, links.last_round("from", link.key)) for link in sources)
+    return [name for name, last in rounds if last.waiting or last.problem or last.their_problem]
+
+
+def unqueued_sessions(home: Home, key: str) -> list[SessionId]:
+    """Return the own recordings that an archive neither has nor awaits, such as those from before it was added."""
+    if not has_store(home.store):
+        return []
+    links = ArchiveLinks(home.archive)
+    queued = {*links.sessions("delivered", key), *links.sessions("owed", key)}
+    with open_for_reading(home.records) as reader:
+        return [each for each in sessions(reader) if each not in queued and has_own_recording(reader.get, each)]
 
 
 def versioning_warning(link: Counterpart) -> str:

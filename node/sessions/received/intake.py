@@ -93,6 +93,8 @@ class Intake(NamedTuple):
     """The level of the library's anchors for it, as in `verify`."""
     damage: tuple[str, ...]
     """The damage that its recorder has signed, which fails every verification of the session."""
+    is_repaired: bool = False
+    """Whether chunks of a session that the library had were replaced."""
 
 
 def verify_records(bundle: memoryview) -> Verdict:
@@ -167,6 +169,7 @@ def take_in(
         "added" if is_new else "updated" if is_changed else "unchanged",
         max(level, stored_level, key=_LEVELS.index),
         _signed_damage(verdict),
+        bool(missing) and not is_new,
     )
 
 

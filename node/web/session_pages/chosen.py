@@ -11,6 +11,7 @@ from fastapi.responses import Response
 from node.exits import UsageError
 from node.home.data_directory import Home
 from node.search.selecting import catch_up_with_devices, select_sessions
+from node.sessions.archive.status import sources_with_more
 from node.sessions.calls import (
     ANNOTATE,
     NOTE,
@@ -144,7 +145,7 @@ def _all_matching(home: Home, who: Visitor, asked: Mapping[str, str], do: str) -
     is_behind = do == "hold" and not who.is_limited and bool(catch_up_with_devices(home))
     listed = select_sessions(home, wanted)
     names = [row["session"] for row in reversed(listed.rows) if do in {"export", "delete"} or is_changeable(row)]
-    return SessionSet(names, is_behind or bool(listed.undecided))
+    return SessionSet(names, is_behind or bool(listed.undecided or sources_with_more(home, wanted)))
 
 
 @router.get("/sessions/{wanted}/label", dependencies=[SESSIONS_IN_PATH, needs(Scope.OPERATE), NOT_LOGGED])

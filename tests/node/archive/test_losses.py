@@ -10,7 +10,7 @@ from node.alerts.rules import DAY_MS
 from node.sessions.archive import collecting, notices, sending
 from node.sessions.recording import recovery
 from pipeline.clock import wall_ms
-from tests.node.archive.steps import back_up, exchange, expire, objects, restore
+from tests.node.archive.steps import back_up, exchange, expire, linked, objects, restore
 from tests.node.lifetimes.firm import DYING_RECORDER
 
 pytestmark = pytest.mark.component
@@ -129,7 +129,8 @@ def test_a_damaged_recording_is_delivered_again(noticed_by, ann, office, drop, t
             ann("store", "retention", "1 day")
             monkeypatch.setattr(recovery, "wall_ms", lambda: wall_ms() + 7 * DAY_MS)
             ann("recover")
-    exchange(ann, office, 5)
+    rounds = [result for _ in range(5) for result in (*sending.deliver(ann.caller), *collecting.collect(office.caller))]
+    assert [one.hex() for result in rounds for one in result.repaired] == [session]
     assert (office.content(session), states(ann, session), objects(drop)) == (data, {"Office": "delivered"}, [])
 
 
@@ -252,3 +253,48 @@ def test_removing_a_source_collects_first_and_asks_if_something_is_left(ann, off
     (drop / "on its way").rename(chunk)
     office("archive", "remove", "ann")
     assert (office.rows().keys(), office("archive", "status")["sources"]) == ({first, second}, [])
+
+
+def test_a_workstation_learns_that_a_restored_archive_has_forgotten_it(ann, office, computer, drop, tmp_path):
+    disk = back_up(office, tmp_path / "disk")
+    bob = linked(computer("bob"), office, drop)
+    session, data = bob.record()
+    exchange(bob, office, 3)
+    restore(office, disk())
+    office("archive", "collect")
+    assert "archive accept" in bob("archive", "send", code=1)["rounds"][0]["problem"]
+    assert (states(bob, session), bob("archive", "status")["archives"][0]["waiting"]) == ({"Office": "unconfirmed"}, 1)
+    bob("archive", "remove", "Office", code=2)  # it asks first
+    ann("archive", "send")
+    office("archive", "accept", "bob", bob.key, "--from", drop)
+    exchange(bob, office, 4)
+    assert (office.content(session), bob("archive", "send")["rounds"][0]["problem"]) == (data, "")
+
+
+def test_a_source_cannot_rename_a_held_session_and_its_labels_are_logged(ann, office):
+    session, _ = ann.record()
+    exchange(ann, office, 3)
+    ann("label", session, "Payroll")
+    exchange(ann, office, 3)
+    office("hold", session)
+    ann("label", session, "Lunch")
+    exchange(ann, office, 3)
+    assert office.rows()[session]["label"] == "Payroll"
+    assert [entry["action"] for entry in office("log")["entries"]].count("label") == 1
+
+
+def test_a_hold_says_that_deliveries_of_its_workstation_are_held_up(ann, office, computer, drop):
+    bob = linked(computer("bob"), office, drop)
+    for workstation in (ann, bob):
+        workstation.record()
+        exchange(workstation, office)
+    office("archive", "accept", "ann", ann.key, "--from", drop, "--limit", "1kB")
+    ann.record()
+    exchange(ann, office)
+    assert [office("hold", "--recorder", name).get("not_arrived_from") for name in ("ann", "bob")] == [["ann"], None]
+
+
+def test_the_status_counts_the_recordings_from_before_the_archive(computer, office, drop):
+    ann = computer("ann")
+    ann.record()
+    assert linked(ann, office, drop)("archive", "status")["archives"][0]["earlier"] == 1

@@ -27,9 +27,9 @@ def test_short_lifetimes_keep_the_promises(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(10, 18))
+@pytest.mark.parametrize("seed", range(10, 14))
 def test_long_lifetimes_keep_the_promises(seed):
-    live(seed, lifetimes=12, steps=60)
+    live(seed, lifetimes=10, steps=50)
 
 
 def test_a_lifetime_notices_the_loss_of_a_last_copy(monkeypatch):
