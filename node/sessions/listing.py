@@ -282,7 +282,7 @@ def _opened(local: LocalSessions, wanted: Selection, unlock: Unlock | None) -> I
             except (NoDaemonError, DaemonUnresponsiveError):
                 if unlock is None:
                     raise
-            annotations = _read_annotations(reader, unlock, sessions)
+            annotations = decrypt_annotations(reader, unlock, sessions)
             if annotations is None and wanted.needs_annotations:
                 raise UnavailableError(
                     "labels and notes are encrypted: use --passphrase-file FILE or start the node to search them"
@@ -463,7 +463,7 @@ def _annotate(row: ListedSession, entry: calls.SessionAnnotations) -> None:
     row["stored_on"] = entry.get("stored_on")
 
 
-def _read_annotations(
+def decrypt_annotations(
     reader: Reader | None, unlock: Unlock, sessions: Sequence[str] | None
 ) -> dict[str, calls.SessionAnnotations] | None:
     """Decrypt the annotations of the given sessions or of all, without a daemon."""

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 
@@ -40,6 +39,7 @@ from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller
 from node.sessions.received.intake import (
     IncomingSession,
+    Intake,
     NoRecordingError,
     OtherVersionError,
     RemovedSessionError,
@@ -50,6 +50,7 @@ from node.sessions.received.intake import (
 )
 from node.sessions.received.playable import is_playable
 from node.sessions.received.rows import RECEIVED, read_received
+from node.sessions.records import HOLDS
 from node.text.console import format_count, size
 from pipeline.clock import wall_ms
 from pipeline.proofs.archive import DELETION, entries
@@ -187,12 +188,22 @@ class _Collection:
         assert verdict.opening is not None
         session = verdict.opening.session
         try:
+            if self._needs_no_chunks(parcel, verdict):
+                parcel = replace(parcel, has_recording=False)
             self._import(parcel, verdict)
             return self._receipt(parcel, verdict)
         except _IncompleteError:
             raise
         except CommandError as error:
             raise CheckFailedError(f"session {session.hex()[:12]} was refused: {error}") from error
+
+    def _needs_no_chunks(self, parcel: Parcel, verdict: Verdict) -> bool:
+        """Return whether the library can play a parcel whose chunks are gone, as after an interrupted clearing."""
+        assert verdict.opening is not None
+        session = verdict.opening.session
+        if self._has_arrived(parcel, verdict) or self._get("manifests", (session,)) != verdict.signed[1]:
+            return False
+        return is_playable(self._local, self._caller.unlock(), session)
 
     def _receipt(self, parcel: Parcel, verdict: Verdict) -> DeliveryReceipt:
         """Return what the library has of a parcel's session now. Raises CheckFailedError if it should have more."""
@@ -219,7 +230,9 @@ class _Collection:
         erasure = self._returned_deletion(parcel, verdict, holder)
         if own_deletion(self._get, session) is not None:
             return
-        needed = self._arrived_bytes(parcel, verdict)
+        if not self._has_arrived(parcel, verdict):
+            raise _IncompleteError("a chunk is missing")
+        needed = len(parcel.bundle) + sum(chunk.size for chunk in verdict.chunks if parcel.has_recording)
         deletion = b"".join(entry.data for entry in entries(memoryview(parcel.bundle)) if entry.name == DELETION)
         read = self._read if parcel.has_recording and not erasure else None
         incoming = IncomingSession(verdict, holder, read, parcel.network_file, parcel.label, deletion, erasure)
@@ -232,13 +245,21 @@ class _Collection:
                 raise
             self._log("other version", session)
             return
+        self._note_intake(incoming, intake, needed)
+
+    def _note_intake(self, incoming: IncomingSession, intake: Intake, needed: int) -> None:
+        """Log and count what an import has done."""
         is_new = intake.outcome == "added"
-        self._repaired += [session] if intake.is_repaired else []
-        if is_new or (deletion and intake.outcome == "updated"):
-            self._log("source deleted" if deletion else "delete" if erasure else "receive", session)
+        if incoming.source_deletion and intake.outcome != "unchanged":
+            self._log("source deleted", intake.session)
+        elif is_new:
+            self._log("delete" if incoming.own_deletion else "receive", intake.session)
         if is_new:
             self._used()[self._link.key] += needed
-            self._added += [] if read is None else [session]
+        if is_new and incoming.read is not None:
+            self._added.append(intake.session)
+        if intake.is_repaired:
+            self._repaired.append(intake.session)
 
     def _returned_deletion(self, parcel: Parcel, verdict: Verdict, holder: Recipient) -> bytes:
         """Apply this archive's deletion in a parcel. Return it instead if the library lacks the session's records."""
@@ -247,12 +268,19 @@ class _Collection:
         session = verdict.opening.session
         if not (signed := open_erasure(self._caller.unlock(), session, parcel.erasure)):
             return b""
-        if has_session(self._caller, session):
-            self._caller.ask(APPLY_DELETION, ApplyDeletionArguments(deletion=signed.hex()))
-            return b""
-        with suppress(MalformedError):  # it is about another version of the session
+        try:
             verify_deletion(signed, verdict.opening, verdict.manifest, holder.key)
-            return signed
+            fits = True
+        except MalformedError:  # it is about another version of the session
+            fits = False
+        if not has_session(self._caller, session):
+            return signed if fits else b""
+        is_deleted = self._caller.ask(APPLY_DELETION, ApplyDeletionArguments(deletion=signed.hex()))["deleted"]
+        is_due = (
+            fits and self._get("manifests", (session,)) == verdict.signed[1] and self._get(HOLDS, (session,)) is None
+        )
+        if is_due and not is_deleted:  # a receipt would make the source forget the deletion
+            raise UnavailableError("its deletion waits until the running node has asked the paired devices for holds")
         return b""
 
     def _holder(self, verdict: Verdict) -> Recipient:
@@ -264,12 +292,10 @@ class _Collection:
             raise CheckFailedError(f"{self._link.name} did not record it, or did not encrypt it for this archive")
         return recipients[me]
 
-    def _arrived_bytes(self, parcel: Parcel, verdict: Verdict) -> int:
-        """Return the size of a delivery, if all its chunks are listed with their full sizes."""
+    def _has_arrived(self, parcel: Parcel, verdict: Verdict) -> bool:
+        """Return whether all chunks of a parcel are listed with their full sizes."""
         drop, chunks = self._drop, verdict.chunks if parcel.has_recording else ()
-        if any(drop.theirs.get(drop.name(CHUNKS, chunk.file)) != chunk.size for chunk in chunks):
-            raise _IncompleteError("a chunk is missing")
-        return len(parcel.bundle) + sum(chunk.size for chunk in chunks)
+        return all(drop.theirs.get(drop.name(CHUNKS, chunk.file)) == chunk.size for chunk in chunks)
 
     def _check_space(self, needed: int) -> None:
         link = self._link

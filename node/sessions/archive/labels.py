@@ -13,11 +13,12 @@ from blake3 import blake3
 from consensus.ids import Digest, Millis, SessionId
 from node.sessions.archive.links import ArchiveLinks
 from node.sessions.archive.rounds import stored_row
-from node.sessions.calls import ANNOTATIONS, LABEL, AnnotationsArguments, SessionTextArguments
+from node.sessions.calls import LABEL, SessionTextArguments
 from node.sessions.index.entry_view import STAMP, VIEW
-from node.sessions.listing import ASKED_MAX
+from node.sessions.listing import decrypt_annotations
 from node.sessions.local import LocalSessions
 from node.sessions.local_fallback import NodeCaller
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS
 
 _DIGEST_BYTES: Final = 8
@@ -34,14 +35,13 @@ def proofs_digest(session: SessionId, proofs: bytes, label: str) -> Digest:
 
 
 def read_labels(caller: NodeCaller, sessions: Sequence[SessionId] | None) -> dict[SessionId, str]:
-    """Return the labels of some sessions, or of all, and perhaps of others. Raises CommandError."""
+    """Return the labels of some sessions, or of all. This does not wait for a recorder that has the store."""
     if sessions is not None and not sessions:
         return {}
-    asked = AnnotationsArguments()
-    if sessions is not None and len(sessions) <= ASKED_MAX:
-        asked["sessions"] = [session.hex() for session in sessions]
-    entries = caller.ask(ANNOTATIONS, asked)["sessions"]
-    return {SessionId(bytes.fromhex(entry["session"])): entry["label"] for entry in entries if entry["label"]}
+    named = None if sessions is None else [session.hex() for session in sessions]
+    with open_for_reading(caller.home.records) as reader:
+        entries = decrypt_annotations(reader, caller.unlock, named) or {}
+    return {SessionId(bytes.fromhex(session)): entry["label"] for session, entry in entries.items() if entry["label"]}
 
 
 def queue_new_labels(caller: NodeCaller, key: str, now: Millis) -> None:

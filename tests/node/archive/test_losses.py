@@ -8,6 +8,7 @@ import pytest
 
 from node.alerts.rules import DAY_MS
 from node.sessions.archive import collecting, notices, sending
+from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.recording import recovery
 from pipeline.clock import wall_ms
 from tests.node.archive.steps import back_up, exchange, expire, linked, objects, restore
@@ -298,3 +299,29 @@ def test_the_status_counts_the_recordings_from_before_the_archive(computer, offi
     ann = computer("ann")
     ann.record()
     assert linked(ann, office, drop)("archive", "status")["archives"][0]["earlier"] == 1
+
+
+def test_a_returned_deletion_outlasts_the_wait_for_paired_devices(ann, office, tmp_path, monkeypatch):
+    async def has_not_heard(_deleter):
+        return False
+
+    session, _ = ann.record()
+    exchange(ann, office, 3)
+    disk = back_up(office, tmp_path / "disk")
+    office("delete", session, "--yes")
+    exchange(ann, office, 3)
+    restore(office, disk())
+    with monkeypatch.context() as patched:
+        patched.setattr(SessionDeleter, "may_delete_automatically", has_not_heard)
+        exchange(ann, office, 4)
+    assert office.rows()[session]["state"] == "sealed"
+    exchange(ann, office)
+    assert office.rows()[session]["state"] == "deleted"
+
+
+def test_a_parcel_whose_clearing_was_interrupted_is_answered_again(ann, office, drop):
+    ann.record()
+    exchange(ann, office, 1)
+    for file in (*objects(drop, "chunks"), *objects(drop, "receipts")):
+        file.unlink()
+    assert (office("archive", "collect")["rounds"][0]["problem"], len(objects(drop, "receipts"))) == ("", 1)
