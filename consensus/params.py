@@ -15,6 +15,8 @@ RULES_2: Final = 2
 """The version in which voters admit each other and no node is indispensable (§7)."""
 RULES_3: Final = 3
 """The version in which absence leaves three voters, new voters must vote first, and voters can resign (§7)."""
+RULES_4: Final = 4
+"""The version that credits part-time machines (§4), and gives no vote without work or admission (§7)."""
 
 RANKS: Final = 6
 """The number of leaders per slot, which may publish in turn (§5). The fallback proposer follows them at rank 6."""
@@ -43,7 +45,10 @@ ERA_LOT: Final = 512
 """The maximum number of voters in an era under rules 1 (§7)."""
 
 SMALL: Final = 7
-"""The smallest number of voters at which a quorum under rules 1 does not need the fallback proposer (§6, §7)."""
+"""The smallest number of voters at which a quorum under rules 1 does not need the fallback proposer (§6, §7).
+
+Under rules 4, fewer voters gain one only by admission.
+"""
 
 ACTIVE_EPOCHS: Final = 24
 """A voter is inactive if none of its votes was included for this many epochs (§7)."""
@@ -52,7 +57,7 @@ ABSENT_EPOCHS: Final = 72
 """Under rules 2, a voter is removed once the others have finalised this many epochs without it (§7)."""
 
 USUAL_EPOCHS: Final = 24
-"""A node's usual work is the median of this many epochs. At most 1.5 times that is credited (§4)."""
+"""A node's usual work is taken from this many epochs. At most 1.5 times that is credited (§4)."""
 
 STATE_EPOCHS: Final = 2
 """Validation uses the last checkpoint that is at least this many epochs older than the block (§2)."""
@@ -188,5 +193,5 @@ def turn_ms(params: Params, rank: int, fallback: int = 0) -> int:
 
 
 def usual_epochs(params: Params) -> int:
-    """Return over how many epochs a node's median work is taken to cap its credit: 24, or one era if shorter."""
+    """Return over how many epochs a node's usual work is taken to cap its credit: 24, or one era if shorter."""
     return min(USUAL_EPOCHS, params.era_hours)

@@ -45,7 +45,7 @@ OMITTED: Final = frozenset(
     f"tests/consensus/test_{subject}.py"
     for subject in (
         *("checkpoint_sync", "club", "long_proofs", "model", "paged_tree"),
-        *("participant", "pool_signer", "restore_wait", "rules_3", "schedule"),
+        *("participant", "pool_signer", "restore_wait", "rules_3", "rules_4", "schedule"),
     )
 )
 """Files of long simulations, which only their own module's mutants meet. A fixed set keeps the scores comparable."""

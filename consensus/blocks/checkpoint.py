@@ -19,7 +19,7 @@ from consensus.members.endorsement import Ballot
 from consensus.members.registry import Registry
 from consensus.members.roster import Roster, first_roster, roster_value
 from consensus.members.tally import EpochCredits, Tally, Work, encode_credits, live_ppm, sum_by_entity, weights
-from consensus.params import ACTIVE_EPOCHS, PER_MILLE, RULES_1, RULES_2, RULES_3, Params
+from consensus.params import ACTIVE_EPOCHS, PER_MILLE, RULES_1, RULES_2, RULES_3, RULES_4, Params
 from consensus.records import to_value
 from consensus.rewards.electorate import Electorate, electorate_value, encode_uptimes
 from consensus.rewards.governed import GovernedValues, governed_value
@@ -37,6 +37,13 @@ class IncludedReport(NamedTuple):
 
     work: Work
     includer: bytes
+    statements: bytes = b""
+    """Under rules 4, the output of `pack_statements`. Settlement reads these instead of `work`."""
+
+    @property
+    def value(self) -> list[Value]:
+        """The fields for the canonical encoding, which under rules 1 to 3 has no statements."""
+        return [list(self.work), self.includer, *([self.statements] if self.statements else [])]
 
 
 class Duty(NamedTuple):
@@ -221,6 +228,8 @@ class ConsensusConfig:
     """The first era under rules 2: 0 from the genesis on, or None if the network has not adopted them."""
     rules_3_era: int | None = None
     """The same for rules 3. They include rules 2, so `rules_2_era` is then set and not later."""
+    rules_4_era: int | None = None
+    """The same for rules 4, which include rules 3."""
 
     @property
     def server(self) -> NodeId:
@@ -229,7 +238,7 @@ class ConsensusConfig:
 
     def rules_at(self, epoch: int) -> int:
         """Return the version of the rules for an epoch's blocks."""
-        for rules, era in ((RULES_3, self.rules_3_era), (RULES_2, self.rules_2_era)):
+        for rules, era in ((RULES_4, self.rules_4_era), (RULES_3, self.rules_3_era), (RULES_2, self.rules_2_era)):
             if era is not None and epoch >= era * self.params.era_hours:
                 return rules
         return RULES_1
@@ -334,10 +343,7 @@ def part_digests(spec: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
             [to_value(at.joining_pools[name]) for name in sorted(at.joining_pools)],
         ],
         list(at.credit_digests),
-        [
-            [epoch, [[node, list(of[node].work), of[node].includer] for node in sorted(of)]]
-            for epoch, of in sorted(at.reports.items())
-        ],
+        [[epoch, [[node, *of[node].value] for node in sorted(of)]] for epoch, of in sorted(at.reports.items())],
         [[node, *at.duties[node]] for node in sorted(at.duties)],
         [
             [[entity, list(at.misses[entity])] for entity in sorted(at.misses)],

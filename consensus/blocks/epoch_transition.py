@@ -10,11 +10,12 @@ from dataclasses import replace
 
 from consensus.blocks import checkpoint
 from consensus.blocks.membership import complete_handover, follow_roster, next_roster, start_era
+from consensus.blocks.settlement import settle
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import FRESH_EPOCHS
 from consensus.members.roster import Roster
-from consensus.members.tally import Credit, EpochCredits, Tally, advance, credit, sum_credits, usual_work
-from consensus.params import Params, settled_epochs, usual_epochs
+from consensus.members.tally import EpochCredits, advance
+from consensus.params import Params, settled_epochs
 from consensus.rewards.electorate import Electorate, add_uptimes, enfranchise
 from consensus.rewards.facts import NOBODY
 from consensus.rewards.governed import activate, params_in_force, schedule
@@ -42,7 +43,7 @@ def next_checkpoint(
         reports.setdefault(x, {})[node] = seen
     duties = _duties(before, happened)
     past = epoch - settled_epochs(params)
-    credits_of = _settle(spec, reports.pop(past, {}), duties, before.tally, past)
+    credits_of = settle(spec, recent, reports.pop(past, {}), duties, past)
     governed = activate(schedule(before.governed, happened.parameters, before.epoch, params), epoch // params.era_hours)
     tally = advance(before.tally, credits_of, params_in_force(params, governed).window_hours)
     first = epoch - params.miss_hours
@@ -115,27 +116,6 @@ def _duties(before: checkpoint.Checkpoint, happened: checkpoint.EpochChanges) ->
             (voted << 1 | bit) & checkpoint.VOTED_MASK, (due << 1 | current) & checkpoint.VOTED_MASK
         )
     return made
-
-
-def _settle(
-    spec: checkpoint.ConsensusConfig,
-    seen: Mapping[NodeId, checkpoint.IncludedReport],
-    duties: Mapping[NodeId, checkpoint.Duty],
-    tally: Tally,
-    epoch: int,
-) -> EpochCredits:
-    """Compute each node's credit (its accepted work in MB) for an epoch whose reports can no longer be included.
-
-    The proposer that included a report earns a share of its credit. `tally` holds the credits of the preceding epochs.
-    """
-    earned: list[tuple[bytes, Credit]] = []
-    used_to = usual_work(tally, usual_epochs(spec.params)) if seen else {}
-    for node, (work, includer) in seen.items():
-        made = credit(work, checkpoint.votes_per_mille(duties, node), spec.params.cap_mb, used_to.get(node, 0))
-        earned.append((node, made))
-        if made.work >= checkpoint.INCLUDER_SHARE:
-            earned.append((includer, Credit(made.work // checkpoint.INCLUDER_SHARE, 0)))
-    return sum_credits(epoch, earned)
 
 
 def _append_epochs(

@@ -27,10 +27,17 @@ from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
 from consensus.members import admission
 from consensus.members.endorsement import SignedEndorsement, endorsement_signable
-from consensus.members.report import SignedReport, report_signable, verify_report, witnesses
-from consensus.members.roster import BALLOTS_MAX, DECISIONS_MAX
+from consensus.members.report import (
+    SignedReport,
+    pack_statements,
+    report_signable,
+    stated_work,
+    verify_report,
+    witnesses,
+)
+from consensus.members.roster import BALLOTS_MAX
 from consensus.members.statements import statement_rule
-from consensus.params import SERVER_RANK, UNCLE_SLOTS, usual_epochs
+from consensus.params import RULES_4, SERVER_RANK, UNCLE_SLOTS, usual_epochs
 from consensus.reasons import Reason
 
 
@@ -126,7 +133,9 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
     keys = [at.registry.members[node].era_key for node in drawn]
     combine = statement_rule(at.rules, state.checkpoint.tally, report.node, usual_epochs(spec.params))
     work = verify_report(report, spec.network, keys, rules.verify, combine)
-    return work if isinstance(work, Reason) else IncludedReport(work, b"")
+    if isinstance(work, Reason):
+        return work
+    return IncludedReport(work, b"", pack_statements(stated_work(report)) if at.rules >= RULES_4 else b"")
 
 
 def check_registration(rules: Rules, state: State, signed: admission.SignedRegistration) -> Reason | None:
@@ -203,7 +212,7 @@ def check_endorsement(rules: Rules, state: State, signed: SignedEndorsement) -> 
         return Reason.SECOND_ENDORSEMENT
     if not is_resignation and sum(ballot.voter == one.voter for ballot in roster.ballots) >= BALLOTS_MAX:
         return Reason.MANY_ENDORSEMENTS
-    if decided is None and len(roster.decisions) >= DECISIONS_MAX:
+    if not roster.has_space(one.node, admit=one.admit):
         return Reason.ROSTER_FULL
     is_signed = rules.verify(one.voter, signed.signature, endorsement_signable(one, rules.spec.network))
     return None if is_signed else Reason.ENDORSEMENT_UNSIGNED

@@ -10,9 +10,10 @@ an admitted node joins the registry at once. Under rules 3 a handover adds only 
 Source: docs/internals/protocol.md §3, §7.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from typing import Final
 
 from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, Duty, EpochChanges
 from consensus.blocks.finality import Candidate, Voter, eligible_voters, next_electors, quorum_size, select_era_voters
@@ -22,8 +23,21 @@ from consensus.members.admission import retarget
 from consensus.members.registry import enrol_early, next_registry
 from consensus.members.roster import AWAKE_EPOCHS, Roster, count_ballots, first_roster, record_presence
 from consensus.members.tally import Credit
-from consensus.params import RULES_1, RULES_2, RULES_3, STATE_EPOCHS, absent_epochs, settled_epochs
+from consensus.params import (
+    RULES_1,
+    RULES_2,
+    RULES_3,
+    RULES_4,
+    SMALL,
+    STATE_EPOCHS,
+    Params,
+    absent_epochs,
+    settled_epochs,
+)
 from consensus.rewards.electorate import update_voters
+
+VOTER_MB_MIN: Final = 100
+"""Under rules 4, a voter by work needs this much confirmed storage, on average over its reports."""
 
 
 def complete_handover(made: Checkpoint) -> Checkpoint:
@@ -76,9 +90,16 @@ def start_era(
         recent_voters = sum(bool(made.duties.get(voter.node, Duty(0, 0)).voted) for voter in made.voters)
         if recent_voters >= quorum_size(len(renewed)):
             return _name(replace(made, roster=replace(made.roster, successors_rules=RULES_2)), renewed, renewed)
-    able = eligible_voters(candidates(at_final, made.epoch), spec.founders, spec.params)
+    able = qualified_voters(spec.params, at_final, made.epoch, made.rules, spec.founders)
+    if not takes_voters_by_work(made):
+        able = [node for node in able if node in made.key_of]
     electors = next_electors(made.electors, able, keys, made.expelled)
     return _name(made, electors, select_era_voters(electors, spec.network, made.seed))
+
+
+def takes_voters_by_work(at: Checkpoint) -> bool:
+    """Return whether nodes can become voters without admission. Among few voters, two of them could end finality."""
+    return at.rules < RULES_4 or len(at.voters) >= SMALL
 
 
 def _staying(spec: ConsensusConfig, made: Checkpoint) -> list[NodeId]:
@@ -124,7 +145,7 @@ def follow_roster(
     into_era = made.epoch % spec.params.era_hours
     # Work is judged once per era: in its first epoch, and again to conclude a trial that was held in that epoch.
     judges_work = into_era == 0 or (into_era == 1 and bool(nominees))
-    able = eligible_voters(candidates(at_final, made.epoch), (), spec.params) if judges_work else None
+    able = qualified_voters(spec.params, at_final, made.epoch, made.rules) if judges_work else None
     applicants = _applicants(made, roster, able or ())
     if made.rules < RULES_3 or not applicants:
         return _hand_over(made, _choose_voters(spec, made, roster, applicants, able))
@@ -161,7 +182,7 @@ def _is_barred(made: Checkpoint, roster: Roster, node: NodeId) -> bool:
 def _applicants(made: Checkpoint, roster: Roster, able: Iterable[NodeId]) -> list[NodeId]:
     """Return the nodes that may join the voters: the admitted ones that are online, then those of `able`."""
     invited = [node for node in roster.admitted if roster.is_awake(node, made.epoch)]
-    qualified = [node for node in able if node not in roster.decisions]
+    qualified = [node for node in able if node not in roster.decisions] if takes_voters_by_work(made) else []
     voters = made.key_of
     return [
         node
@@ -201,3 +222,23 @@ def candidates(at: Checkpoint, epoch: int) -> list[Candidate]:
         uptime = known.uptime // epochs if epochs > 0 else 0  # an epoch without a report counts as zero uptime
         made.append(Candidate(node, member.era_key, epoch - member.since, uptime, known.work))
     return made
+
+
+def qualified_voters(
+    params: Params, at: Checkpoint, epoch: int, rules: int, founders: Collection[NodeId] = ()
+) -> list[NodeId]:
+    """Return the founders and the nodes whose work at a checkpoint earns them a vote from `epoch` on.
+
+    The work required is relative to the median, which is zero if half of the members are idle. Rules 4 therefore
+    consider only members that store something.
+    """
+    rated = candidates(at, epoch)
+    if rules >= RULES_4:
+        rated = [one for one in rated if one.node in founders or _stores_enough(at, one.node)]
+    return eligible_voters(rated, founders, params)
+
+
+def _stores_enough(at: Checkpoint, node: NodeId) -> bool:
+    """Judge by confirmed storage as well as credit, because an idle proposer earns credit for including reports."""
+    known = at.tally.sums.get(node, Credit(0, 0))
+    return known.work > 0 and known.witnessed >= VOTER_MB_MIN * max(1, known.epochs)

@@ -109,7 +109,9 @@ class Pages:
         """Return the eras from which newer rules applied to a page's blocks."""
         spec = self._spec
         last = page.last_slot // (spec.params.hour_slots * spec.params.era_hours)
-        return [era for era in (spec.rules_2_era, spec.rules_3_era) if era is not None and era <= last]
+        return [
+            era for era in (spec.rules_2_era, spec.rules_3_era, spec.rules_4_era) if era is not None and era <= last
+        ]
 
     def read(self, row: bytes) -> tuple[BlockPage, bool]:
         """Decode a summary, and return whether the page was validated under today's rules. Raise MalformedError."""

@@ -329,11 +329,11 @@ def _checkpoint(
 
 
 def _of_included(reports: Mapping[Any, IncludedReport]) -> Value:
-    return [[node, list(report.work), report.includer] for node, report in sorted(reports.items())]
+    return [[node, *report.value] for node, report in sorted(reports.items())]
 
 
 def _included(value: Iterable[Any]) -> dict[Any, IncludedReport]:
-    return {node: IncludedReport(Work(*work), includer) for node, work, includer in value}
+    return {node: IncludedReport(Work(*work), *rest) for node, work, *rest in value}
 
 
 def _of_numbered(of: Mapping[int, Digest]) -> Value:

@@ -6,7 +6,7 @@
 
 Each value is the median over all selected witnesses, and a witness without a statement counts as zero. Four dishonest
 witnesses therefore cannot move it outside the range that the others observed. Missing data earns nothing, but is not
-penalised. `statements` has the rules for fewer than nine witnesses.
+penalised. `statements` has the rules for fewer than nine witnesses. Rules 4 leave out those that slept (`attestation`).
 
 Statements are packed tightly because a report carries nine: storage u24 and relay u24 (in MB) and uptime u16 (in
 thousandths), all big-endian, followed by a 64-byte signature.
@@ -102,6 +102,21 @@ def encode_work(work: Work) -> bytes:
 def decode_work(statement: bytes) -> Work:
     """Return the work that a statement attests."""
     return Work(*(int.from_bytes(statement[low:high], "big") for low, high in ((0, 3), (3, 6), (6, 8))))
+
+
+def pack_statements(stated: Mapping[int, Work]) -> bytes:
+    """Encode statements without their signatures, as a checkpoint retains them: witness index u8 ‖ values, in order."""
+    return b"".join(bytes((index,)) + encode_work(stated[index]) for index in sorted(stated))
+
+
+def unpack_statements(packed: bytes) -> dict[int, Work]:
+    """Return the work that each witness attested, by its index, from the output of `pack_statements`."""
+    return {packed[at]: decode_work(packed[at + 1 : at + 1 + _NUMBERS]) for at in range(0, len(packed), 1 + _NUMBERS)}
+
+
+def stated_work(report: HourReport) -> dict[int, Work]:
+    """Return the work that each witness attests in a report, by its index."""
+    return {index: work for index, work, _ in _statements(report)}
 
 
 def statement_signable(network: Network, node: NodeId, epoch: int, following: Digest, encoded_work: bytes) -> bytes:

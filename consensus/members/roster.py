@@ -16,10 +16,10 @@ from typing import Any, Final, NamedTuple
 from consensus.encoding import Value
 from consensus.ids import NodeId
 from consensus.members.endorsement import Ballot
-from consensus.params import RULES_2, RULES_3
+from consensus.params import RULES_2, RULES_3, RULES_4
 
 DECISIONS_MAX: Final = 1_024
-"""The most nodes that the voters can ever admit or dismiss."""
+"""The most nodes that the voters can ever admit or dismiss. Under rules 4 they can still dismiss more."""
 BALLOTS_MAX: Final = 16
 """A voter with this many undecided endorsements on the chain cannot add another."""
 BALLOT_EPOCHS: Final = 720
@@ -60,7 +60,7 @@ class Roster:
     presence: Mapping[NodeId, LastSeen] = field(default_factory=dict)
     """For the voters, their successors and the admitted nodes."""
     rules: int = RULES_2
-    """The version of the rules for blocks. Rules 3 keep the quorum rule of version 2."""
+    """The version of the rules for blocks. Rules 3 and 4 keep the quorum rule of version 2."""
     is_trial: bool = False
     """Whether the successors are only nominated. No vote commits to them yet, so they can be dropped at any time."""
     sponsor: NodeId | None = None
@@ -79,6 +79,10 @@ class Roster:
     def is_resignation(self, ballot: Ballot) -> bool:
         """Return whether a ballot is a node's request for its own dismissal, which rules 3 grant without a quorum."""
         return self.rules >= RULES_3 and ballot.node == ballot.voter and not ballot.admit
+
+    def has_space(self, node: NodeId, *, admit: bool) -> bool:
+        """Return whether a decision on a node can be recorded. Under rules 4, a dismissal always can."""
+        return node in self.decisions or len(self.decisions) < DECISIONS_MAX or (self.rules >= RULES_4 and not admit)
 
     def presence_of(self, node: NodeId) -> LastSeen:
         """Return the traces of a node, which are empty unless it is a voter or admitted."""
@@ -108,7 +112,8 @@ def count_ballots(
     resignations = {ballot[:2] for ballot in ballots if roster.is_resignation(ballot)}
     # If both requests have a quorum, the dismissal comes last and prevails.
     for (node, admit), count in sorted(Counter(ballot[:2] for ballot in ballots).items(), reverse=True):
-        if (count >= quorum or (node, admit) in resignations) and (node in decisions or len(decisions) < DECISIONS_MAX):
+        is_granted = count >= quorum or (node, admit) in resignations
+        if is_granted and replace(roster, decisions=decisions).has_space(node, admit=admit):
             decisions[node] = Decision(admit, epoch)
             decided.add(node)
     undecided = {ballot: at for ballot, at in ballots.items() if ballot.node not in decided}

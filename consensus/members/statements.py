@@ -7,6 +7,8 @@ With three witnesses, one denial and one absence look the same as one false stat
 node's recent work decides between them: a single statement counts for up to three quarters of it. A denier then gains
 at most a third, and an ally can only slow the decline of work that two witnesses once attested.
 
+Rules 4 accept any report with a statement. Its work is provisional until the epoch is settled (see `attestation`).
+
 Source: docs/internals/protocol.md §4.
 """
 
@@ -16,7 +18,7 @@ from typing import Final, TypeAlias
 
 from consensus.ids import NodeId
 from consensus.members.tally import Tally, Work, median, quorum
-from consensus.params import RULES_1
+from consensus.params import RULES_1, RULES_4
 
 StatementRule: TypeAlias = Callable[[Sequence[Work], int], Work | None]
 """Returns the work that statements prove, given the number of selected witnesses, or None if they are too few."""
@@ -31,12 +33,21 @@ def statements_needed(rules: int, witnesses: int) -> int:
     """Return how many statements a report must contain under a version of the rules."""
     if rules == RULES_1:
         return quorum(witnesses)
-    return 1 if witnesses <= LONE_WITNESSES else (witnesses + 1) // 2
+    return 1 if rules >= RULES_4 or witnesses <= LONE_WITNESSES else (witnesses + 1) // 2
 
 
 def statement_rule(rules: int, tally: Tally, node: NodeId, span: int) -> StatementRule:
     """Return the rule for a node's report. Its recent work is that of the last `span` epochs in `tally`."""
+    if rules >= RULES_4:
+        return _provisional
     return median if rules == RULES_1 else partial(_combine, rules, tally, node, span)
+
+
+def _provisional(stated: Sequence[Work], _witnesses: int) -> Work | None:
+    """Return the upper median of the statements that were made."""
+    if not stated:
+        return None
+    return Work(*(sorted(values)[len(stated) // 2] for values in zip(*stated, strict=True)))
 
 
 def _combine(rules: int, tally: Tally, node: NodeId, span: int, stated: Sequence[Work], witnesses: int) -> Work | None:

@@ -8,6 +8,7 @@ weight. Idle identities thus gain almost nothing, while new nodes are not shut o
 
 An epoch counts for at most 1.5 times a node's usual work. An operator with a fifth of all nodes controls five of a
 node's nine witnesses in one epoch out of fifty, and those witnesses could attest a hundred times its real storage.
+`usual` and `attestation` have the rules 4 for this.
 
 Source: docs/internals/protocol.md §4.
 """
@@ -61,7 +62,7 @@ class Credit(NamedTuple):
     uptime: int = 0
     """The sum of the uptimes of those epochs, in thousandths."""
     witnessed: int = 0
-    """The MB that witnesses observed, whether credited or not."""
+    """The MB that witnesses observed, whether credited or not. Under rules 4, only what enough of them confirmed."""
 
 
 _NOTHING: Final = Credit(0, 0)
@@ -144,13 +145,18 @@ def median(reported: Sequence[Work], witnesses: int) -> Work | None:
     return Work(sorted(storage)[middle], sorted(relay)[middle], sorted(uptime)[middle])
 
 
+def seen_mb(work: Work, cap_mb: int) -> int:
+    """Return the MB of an observation: storage + min(relay, storage/4), up to the cap."""
+    return min(cap_mb, work.storage + min(work.relay, work.storage // RELAY_SHARE))
+
+
 def credit(work: Work, votes: int, cap_mb: int, usual_mb: int) -> Credit:
     """Return a node's credit for an epoch in MB: min(cap, 3/2 × usual, seen) × uptime‰ × votes‰ ÷ 10⁶, or the floor.
 
-    Here seen is storage + min(relay, storage/4). `votes` is the share of the node's due votes that were included, in
-    thousandths, or 1000 if none were due. `usual_mb` is the median of its recent epochs.
+    `votes` is the share of the node's due votes that were included, in thousandths, or 1000 if none were due.
+    `usual_mb` is the median of its recent epochs. Rules 4 replace this function with `attested_credit`.
     """
-    seen = min(cap_mb, work.storage + min(work.relay, work.storage // RELAY_SHARE))
+    seen = seen_mb(work, cap_mb)
     counted = min(seen, 3 * usual_mb // 2) * work.uptime * votes // PER_MILLE**2
     return Credit(counted, 0 if counted else 1, 1, work.uptime, seen)
 

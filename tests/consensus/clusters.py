@@ -111,9 +111,10 @@ class Cluster:
         *,
         rules_2_era: int | None = None,
         rules_3_era: int | None = None,
+        rules_4_era: int | None = None,
         guests: int = 0,
     ) -> None:
-        self.builder = ChainBuilder(founders, params, difficulty, rules_2_era, guests, rules_3_era)
+        self.builder = ChainBuilder(founders, params, difficulty, rules_2_era, guests, rules_3_era, rules_4_era)
         self.spec, self.params, self.work = self.builder.spec, params, work
         self.keys = {one: EraKeys(pair, pair.secret[:32]) for one, pair in self.builder.keys.items()}
         self.rules = Rules(self.spec, verify, verify_proof, {}, _prove)

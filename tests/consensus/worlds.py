@@ -50,12 +50,12 @@ class ChainBuilder:
         rules_2_era: int | None = None,
         guests: int = 0,
         rules_3_era: int | None = None,
+        rules_4_era: int | None = None,
     ) -> None:
         self.nodes = tuple(NodeId(key(number).public) for number in range(founders + guests))
         self.keys: Mapping[bytes, KeyPair] = {node: key(number) for number, node in enumerate(self.nodes)}
-        self.spec = ConsensusConfig(
-            NETWORK, params, self.nodes[:founders], difficulty, rules_2_era=rules_2_era, rules_3_era=rules_3_era
-        )
+        eras = {"rules_2_era": rules_2_era, "rules_3_era": rules_3_era, "rules_4_era": rules_4_era}
+        self.spec = ConsensusConfig(NETWORK, params, self.nodes[:founders], difficulty, **eras)
         self.rules = Rules(self.spec, verify_as_is)
         self.genesis = genesis_state(self.spec, genesis_registry(self.spec.founders, {}))
 
