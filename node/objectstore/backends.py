@@ -291,7 +291,7 @@ def store_at(
     if re.match(r"(?i)s3:", named):
         raise UsageError(f"{named} names no server: write https://HOST/BUCKET, such as https://s3.amazonaws.com/BUCKET")
     if scheme := OTHER_URL.match(named):
-        raise UsageError(f"Lucid does not speak {scheme[1]}: mount {named}, and name the directory")
+        raise UsageError(f"Lucid does not speak {scheme[1]}: mount the share, and name the directory")
     if not named:
         raise UsageError(
             f"no backup destination is set: name a directory or a bucket with {option}, or backup.to in config.toml"
