@@ -33,7 +33,7 @@ from consensus.members.report import (
 )
 from consensus.members.statements import statements_needed
 from consensus.members.tally import Work
-from consensus.params import PER_MILLE
+from consensus.params import PER_MILLE, RULES_4
 from consensus.replicas import deposits
 from consensus.signing import KeyPair
 from node.overlay.consensus.agreement import Agreement
@@ -233,7 +233,15 @@ class WitnessProtocol:
     def _check(self, turn: int, node: NodeId) -> list[Out]:
         if node not in self._targets:
             return []
-        return self._ask(node, turn, ClaimAsked(self._epoch) if turn == 0 else NextAsked(self._epoch))
+        out = self._ask(node, turn, ClaimAsked(self._epoch) if turn == 0 else NextAsked(self._epoch))
+        if turn == 1 and self._targets[node].claim is None and self._credits_part_time():
+            out += self._ask(node, LATER, ClaimAsked(self._epoch))  # it may have been switched on since the first check
+        return out
+
+    def _credits_part_time(self) -> bool:
+        """Return whether this epoch's rules let a node earn from the epoch in which it is switched on."""
+        at = self._checkpoint(self._epoch)
+        return at is not None and at.rules >= RULES_4
 
     def _ask(self, node: NodeId, turn: int, question: ClaimAsked | SampleAsked | NextAsked | Stated) -> list[Out]:
         exchange = self._next_exchange()
@@ -263,7 +271,7 @@ class WitnessProtocol:
             return []
         match asked.question, record:
             case _, Claim():
-                return self._on_claim(peer, record)
+                return self._on_claim(peer, asked.turn, record)
             case SampleAsked(_, names), WitnessSample():
                 return self._on_sample(peer, names, record)
             case _, Next(root):
@@ -271,13 +279,18 @@ class WitnessProtocol:
             case _:
                 return []
 
-    def _on_claim(self, peer: NodeId, claim: Claim) -> list[Out]:
-        """Record the replicas that a node claims, and request samples if last epoch's witnesses attested that list."""
+    def _on_claim(self, peer: NodeId, turn: int, claim: Claim) -> list[Out]:
+        """Record the replicas that a node claims, and request samples if last epoch's witnesses attested that list.
+
+        Under rules 4 a node that was off then may claim any list. That pays no cheat: one that keeps a fraction f of
+        each replica has both challenged segments of only f² of them.
+        """
         seen = self._targets[peer]
-        self._targets[peer] = seen._replace(answered=seen.answered + 1, claim=claim)
+        self._targets[peer] = seen._replace(answered=seen.answered + (turn != LATER), claim=claim)
         before = self._participant.pools.reports.get((self._epoch - 1, peer))
         root = claim_root(claim, self._participant.spec.network)
-        if not sum(claim.sizes) or before is None or before.report.next != root:
+        is_attested = self._credits_part_time() if before is None else before.report.next == root
+        if not sum(claim.sizes) or not is_attested:
             return []
         return self._ask(peer, LATER, SampleAsked(self._epoch, self._choose_sample(claim)))
 
