@@ -236,6 +236,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the network has a single voter, or this restored voter cannot vote yet"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: VoterComing
+        expr: max without (code) (lucid_finding{code=~"finality[.]coming"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: a member is about to become a voter without a decision"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: UpgradeMissed
         expr: max without (code) (lucid_finding{code=~"upgrade[.]missed"}) > 0
         for: 0m

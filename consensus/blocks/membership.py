@@ -38,6 +38,8 @@ from consensus.rewards.electorate import update_voters
 
 VOTER_MB_MIN: Final = 100
 """Under rules 4, a voter by work needs this much confirmed storage, on average over its reports."""
+_HOPEFUL_UPTIME: Final = 600
+"""The uptime, in thousandths, from which a member may still reach the 800 that a vote by work requires."""
 
 
 def complete_handover(made: Checkpoint) -> Checkpoint:
@@ -236,6 +238,28 @@ def qualified_voters(
     if rules >= RULES_4:
         rated = [one for one in rated if one.node in founders or _stores_enough(at, one.node)]
     return eligible_voters(rated, founders, params)
+
+
+def coming_voters(params: Params, at: Checkpoint) -> dict[NodeId, int]:
+    """Return the members that are on course to become voters by work, each with the first epoch in which it can.
+
+    This is a forecast for the voters, and no rule depends on it. It errs towards a warning, because uptime can still
+    rise and the median work can fall.
+    """
+    if not takes_voters_by_work(at) or len(at.voters) >= VOTERS_MAX:
+        return {}
+    settled = {*at.key_of, *at.expelled, *(() if at.roster is None else at.roster.decisions)}
+    under_way = {successor.node for successor in at.successors}
+    coming = {}
+    for one in candidates(at, at.epoch):
+        is_on_course = 4 * one.registered >= params.voter_hours and one.uptime >= _HOPEFUL_UPTIME
+        if one.node not in settled and is_on_course and (at.rules < RULES_4 or _stores_enough(at, one.node)):
+            ready = at.epoch + max(1, params.voter_hours - one.registered)
+            next_era = -(-ready // params.era_hours) * params.era_hours
+            coming[one.node] = at.epoch if one.node in under_way else next_era
+    admitted = () if at.roster is None else at.roster.admitted
+    is_second_voter = at.roster is not None and len({*at.key_of, *admitted, *coming}) <= VOTERS_MIN
+    return {} if is_second_voter else coming
 
 
 def _stores_enough(at: Checkpoint, node: NodeId) -> bool:

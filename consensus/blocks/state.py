@@ -26,7 +26,7 @@ from consensus.encoding import Value
 from consensus.ids import Address, Digest, NodeId
 from consensus.members.registry import Registry
 from consensus.members.schedule import cooldown, ranks
-from consensus.params import FALLBACKS, SERVER_RANK, STATE_EPOCHS, settled_epochs
+from consensus.params import FALLBACKS, RULES_4, SERVER_RANK, STATE_EPOCHS, settled_epochs
 from consensus.replicas.storage import NOTHING, Storage, apply_seed, storage_value
 from consensus.rewards.facts import BlockReward
 from consensus.rewards.governed import params_in_force
@@ -250,6 +250,15 @@ def must_publish(spec: ConsensusConfig, state: State, slot: int) -> bool:
     if slot % spec.params.hour_slots:
         return True
     return all((at.epoch - 1, node) in state.happened.votes for node in fallback_proposers(spec, at, slot)[:1])
+
+
+def counts_for_leaders(spec: ConsensusConfig, state: State, slot: int, *, has_content: bool) -> bool:
+    """Return whether a slot with a block counts for the leaders' liveScores, given the state at the start of it.
+
+    The block's content may have arrived after the earlier ranks' turns, when they were not allowed to publish. Only
+    rules 1 to 3 hold it against them.
+    """
+    return must_publish(spec, state, slot) or (has_content and state.checkpoint.rules < RULES_4)
 
 
 def weights_checkpoint(state: State) -> Checkpoint:

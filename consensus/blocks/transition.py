@@ -12,9 +12,9 @@ from consensus.blocks import finality, inclusion
 from consensus.blocks.block import Block, BlockBody, BlockHeader, block_id, next_seed
 from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges
 from consensus.blocks.payload import payout_of
-from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders, must_publish
+from consensus.blocks.state import Links, PublishedSlot, State, at_slot, counts_for_leaders, leaders
 from consensus.members.admission import pool_id
-from consensus.params import RULES_1, RULES_4, UNCLE_SLOTS
+from consensus.params import RULES_1, UNCLE_SLOTS
 from consensus.reasons import Reason
 from consensus.replicas.session_events import ParameterSet, split
 from consensus.replicas.storage import apply_events, apply_seed, payable_sessions, settle_sessions
@@ -44,8 +44,7 @@ def extend(rules: inclusion.Rules, parent: State, block: Block) -> State:
         happened = replace(happened, proposers=happened.proposers | {header.entity})
     published = _apply_uncles(rules, state, block.body)
     happened, published = _charge(happened, published, header.slot)
-    # A block's content may have arrived after the earlier ranks' turns, when they were not allowed to publish.
-    busy = must_publish(spec, state, header.slot) or (block.body.is_busy and state.checkpoint.rules < RULES_4)
+    busy = counts_for_leaders(spec, state, header.slot, has_content=block.body.is_busy)
     at_final = next((checkpoint for checkpoint in state.recent if checkpoint.point == happened.final), state.at_final)
     sessions = payable_sessions(state.storage, header.slot, spec.params.hour_slots)
     server = spec.server if state.checkpoint.rules == RULES_1 else None

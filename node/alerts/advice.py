@@ -444,6 +444,11 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "The voter should admit two more members, if their computers are always on.",
             "/settings/network",
         ),
+        "finality.coming": Advice(
+            "A member that nobody has admitted is about to become a voter.",
+            "Admit it without a vote, unless its computer is always on and you trust its owner.",
+            "/settings/network",
+        ),
         "finality.founder": Advice(
             "Under its old rules, the network confirms nothing without its founder.",
             "Ask the founder to run `lucid-node network upgrade`.",

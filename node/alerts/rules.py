@@ -131,6 +131,9 @@ RULES: Final = (
         DAY_MS,
     ),
     AlertRule(
+        "VoterComing", Severity.WARNING, "a member is about to become a voter without a decision", ("finality.coming",)
+    ),
+    AlertRule(
         "UpgradeMissed", Severity.WARNING, "the node does not follow the upgrade of its network", ("upgrade.missed",)
     ),
     AlertRule("ReplicasOwed", Severity.WARNING, "recordings are under-replicated", ("replicas.owed",)),
@@ -208,6 +211,7 @@ OF_DAEMON: Final = frozenset(
         "ClockOff",
         "ChainStalled",
         "VotersFew",
+        "VoterComing",
         "UpgradeMissed",
         "ReplicasOwed",
         "TrafficLimited",

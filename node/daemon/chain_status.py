@@ -88,7 +88,7 @@ def _add_own_view(
     if home is not None:
         at = participant.next()[0].checkpoint
         shown = {node.hex() for node, _ in (*at.voters, *at.successors)} | status["clock_dissenters"].keys()
-        shown.update(status["denying_witnesses"])
+        shown.update(status["denying_witnesses"], (member["node"] for member in finality.get("coming", ())))
         finality["names"] = {node: name for node, name in PeerNames(home.names).all().items() if node in shown}
     free = None if home is None else free_bytes(home.path)
     is_behind = participant.is_behind or participant.is_syncing

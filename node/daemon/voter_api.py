@@ -1,6 +1,6 @@
 """The calls about the voters, and the endorsements with which a leaving voter hands over its vote."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -12,7 +12,8 @@ from consensus.blocks.state import State
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.endorsement import Ballot
-from consensus.members.roster import BALLOT_EPOCHS, BALLOTS_MAX, DECISIONS_MAX
+from consensus.members.roster import BALLOT_EPOCHS, BALLOTS_MAX, DECISIONS_MAX, Roster
+from consensus.params import RULES_4
 from consensus.reasons import Reason
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -30,6 +31,8 @@ from node.overlay.feeds.advert import LEAVING
 from pipeline import durable
 
 _STATES: Final = ("sent", "included", "decided")
+RESERVED_DECISIONS: Final = 128
+"""Before rules 4 a full roster ignores dismissals and resignations, so admissions stop this far short of the limit."""
 _REFUSALS: Final = {
     Reason.NO_ENDORSEMENTS: (
         "this network follows consensus rules 1, under which voters cannot be admitted or dismissed: "
@@ -45,7 +48,7 @@ _REFUSALS: Final = {
     ),
     Reason.ROSTER_FULL: (
         f"the voters have decided on {DECISIONS_MAX:,} nodes, which is the limit: "
-        "other nodes can only become voters by their work"
+        "create a second network for new members. Under rules 4, the voters can still dismiss"
     ),
 }
 
@@ -64,6 +67,18 @@ def _ballots(state: State, voter: NodeId, node: NodeId, *, vote: bool, share: bo
         yield Ballot(next_share_marker(at.roster, node, skip=1), admit=False, voter=voter)
     if is_admitted(at, node) != vote:
         yield Ballot(node, vote, voter)
+
+
+def _check_reserve(roster: Roster | None, ballots: Sequence[Ballot]) -> None:
+    """Raise CheckFailedError if an admission would use the decisions that are kept for dismissals."""
+    if roster is None or roster.rules >= RULES_4:
+        return
+    new = {ballot.node for ballot in ballots} - roster.decisions.keys()
+    if new and len(roster.decisions) + len(new) > DECISIONS_MAX - RESERVED_DECISIONS:
+        raise CheckFailedError(
+            f"the voters have made {len(roster.decisions):,} of {DECISIONS_MAX:,} possible decisions, and the rest are "
+            "kept for dismissals and resignations: `lucid-node network upgrade --rules 4` frees them"
+        )
 
 
 def _open_requests(
@@ -207,10 +222,10 @@ class VoterApi:
                 f"{node.hex()[:ID_DIGITS]} was expelled for signing conflicting messages and can never vote again: "
                 "its operator must join with a new identity"
             )
-        results = [
-            self._request(state, node, ballot)
-            for ballot in _ballots(state, self._context.me, node, vote=vote, share=share)
-        ]
+        ballots = [*_ballots(state, self._context.me, node, vote=vote, share=share)]
+        if admit:
+            _check_reserve(at.roster, ballots)
+        results = [self._request(state, node, ballot) for ballot in ballots]
         return {
             "node": node.hex(),
             "state": min((result["state"] for result in results), key=_STATES.index, default="decided"),

@@ -8,7 +8,7 @@ from typing import Final
 
 from consensus.blocks.checkpoint import Checkpoint, active_voters
 from consensus.blocks.finality import votes_needed
-from consensus.blocks.membership import candidates
+from consensus.blocks.membership import candidates, coming_voters
 from consensus.blocks.state import State
 from consensus.calendar import Timeline
 from consensus.ids import NodeId
@@ -31,7 +31,7 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
     spec = participant.spec
     is_old = at.voters_rules == RULES_1
     admitted = [] if at.roster is None else at.roster.admitted
-    adoption_era = spec.rules_3_era or spec.rules_2_era
+    adoption_era = spec.rules_4_era or spec.rules_3_era or spec.rules_2_era
     indispensable = spec.server if is_old and len(at.voters) < SMALL else at.sponsor
     status: FinalityStatus = {
         "rules": RULES_1 if is_old else at.rules,
@@ -44,6 +44,8 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
         "is_voter": False,
         "unconfirmed": 0,
     }
+    coming = sorted((epoch, node) for node, epoch in coming_voters(spec.params, at).items())
+    status["coming"] = [{"node": node.hex(), "earliest": calendar.starts(epoch)} for epoch, node in coming]
     if (signatory := participant.signatory) is not None:
         me = signatory.own.node
         status["node"] = me.hex()

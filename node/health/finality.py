@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from consensus.blocks.finality import quorum_overlap, quorum_size
-from consensus.params import RULES_1
+from consensus.params import RULES_1, RULES_4
 from node.alerts.findings import Finding
 from node.exits import CommandError
 from node.health.calls import ChainStatus, DaemonStatus
@@ -77,10 +77,35 @@ def describe_finality(status: FinalityStatus, *, is_isolated: bool = False) -> I
             yield f"{format_count(status['joining'], 'admitted node is', 'admitted nodes are')} about to vote"
         elif status["voters"] == 1 and not is_isolated:
             yield _SINGLE
+    if status.get("coming"):
+        yield describe_coming_voters(status)
     if status["missing"]:
         yield f"not voting at present: {name_members(status, status['missing'])}"
     if status["unconfirmed"]:
         yield _describe_restore_wait(status, is_isolated=is_isolated)
+
+
+def describe_coming_voters(status: FinalityStatus) -> str:
+    """Name the members that may become voters by their work, and the commands that prevent it."""
+    coming = status.get("coming", [])
+    nodes = [member["node"] for member in coming]
+    role = "a voter" if len(nodes) == 1 else "voters"
+    news = (
+        f"{name_members(status, nodes)} can become {role} without being admitted, "
+        f"from {format_time(coming[0]['earliest'])}, and finality waits while too many voters are offline"
+    )
+    upgrade = "`lucid-node network upgrade --rules 4`"
+    if status["rules"] == RULES_1:
+        return f"{news}: the founder can prevent that with {upgrade}"
+    ids = " ".join(node[:ID_DIGITS] for node in nodes[:_NAMED])
+    remedy = f"to prevent that, {_describe_quorum(status)} `lucid-node network admit --no-vote {ids}` before then"
+    if status["rules"] >= RULES_4:
+        return f"{news}: {remedy}"
+    return f"{news}: {remedy}. After {upgrade}, a small network gains no voter without a decision"
+
+
+def _describe_quorum(status: FinalityStatus) -> str:
+    return "the voter runs" if status["voters"] == 1 else f"{status['quorum']} of the {status['voters']} voters run"
 
 
 def describe_wait(status: FinalityStatus, *, is_isolated: bool = False) -> str:
@@ -180,7 +205,7 @@ def _describe_missing(status: FinalityStatus) -> str:
 
 
 def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Iterator[Finding]:
-    """Warn if finality lacks a quorum, needlessly depends on one node, or waits for this restored node."""
+    """Warn if finality lacks a quorum, depends on one node, waits for this restored node, or gains a voter unasked."""
     chain = status.get("chain")
     finality = None if chain is None else chain.get("finality")
     if finality is None:
@@ -196,6 +221,9 @@ def finality_findings(status: DaemonStatus, *, is_isolated: bool = False) -> Ite
     elif is_waiting(finality):
         wait = describe_wait(finality, is_isolated=is_isolated)
         yield Finding("finality.waiting", with_dial_errors(wait, status, () if is_isolated else finality["missing"]))
+    # Under rules 4 only a member with real work can join, and only among so many voters that one hardly matters.
+    if finality.get("coming") and finality["is_voter"] and finality["rules"] < RULES_4:
+        yield Finding("finality.coming", describe_coming_voters(finality))
     if status["directory"] < _CLUB_NODES or "no_blocks_since" in finality:
         return
     if finality["rules"] == RULES_1 and finality["indispensable"] and finality["adoption"] is None:

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 WARNING_PERCENT: Final = 80
 _ADVICE: Final = {
     "decisions": "the voters have made {used:,} of {limit:,} possible decisions on members, after which nobody can be "
-    "admitted or excluded: keep the rest for exclusions, and create a second network for new members",
+    "admitted, and before rules 4 nobody excluded: create a second network for new members",
     "recordings": "the chain carries the anchors of about {used:,} simultaneous recordings, and above {limit:,} they "
     "are delayed: move some members to a second network",
     "members": "{used:,} members are registered, and blocks have room for the reports of {limit:,}, without which "

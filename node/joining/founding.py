@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import trio
 
 from consensus.ids import NodeId
-from consensus.params import LeaderRule
+from consensus.params import RULES_1, LeaderRule
 from consensus.signing import KeyPair
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -16,7 +16,7 @@ from node.joining.enrolment import FetchedNetwork, join_network
 from node.network_spec import network_file
 from node.network_spec.calls import CREATE_NETWORK, CreateNetworkArguments
 from node.network_spec.membership import sign_terms
-from node.network_spec.parameters import DEFAULT_RULES
+from node.network_spec.parameters import DEFAULT_RULES, NEWEST_RULES
 from node.network_spec.storage_terms import NO_CHOICE, StorageChoice, first_storage
 from node.transport.setup import own_address
 from node.wallet.eras import reset_for_new_network
@@ -88,4 +88,7 @@ class FoundingApi:
             raise UsageError("the mode must be mainnet, sandbox or devnet")
         offer = parse_setting("replicas_gb", str(args["replicas_gb"]))
         carrier = network_file.Carrier.LOOPBACK if home.config().transport == "loopback" else network_file.Carrier.TOR
-        join_network(home, create_network(home, self._identity, FoundingRequest(args["name"], mode, carrier)), offer)
+        if not RULES_1 <= (rules := args.get("rules", DEFAULT_RULES)) <= NEWEST_RULES:
+            raise UsageError(f"the version of the rules must be from {RULES_1} to {NEWEST_RULES}")
+        request = FoundingRequest(args["name"], mode, carrier, rules=rules)
+        join_network(home, create_network(home, self._identity, request), offer)

@@ -152,7 +152,7 @@ def check_adoption(home: Home, held: NetworkTerms, terms: NetworkTerms, name: st
     else:
         when = format_time(era_start(terms, first.era))
         problem = f"adopts rules {first.rules} at {when}, but the voters have continued under earlier rules since then"
-        remedy = "ask the founder or the voters to set a new date with `lucid-node network upgrade`"
+        remedy = f"ask the founder or the voters to set a new date with `{upgrade_command(terms)}`"
     raise UsageError(f"{name} {problem}: {remedy}; nothing was changed")
 
 
@@ -173,6 +173,11 @@ def check_storage(held: NetworkTerms, terms: NetworkTerms, name: str, epoch: int
     )
 
 
+def upgrade_command(terms: NetworkTerms) -> str:
+    """Return the command that proposes the newest rules of these terms, on a node that may not have them."""
+    return "lucid-node network upgrade --rules 4" if terms.rules_4_era else "lucid-node network upgrade"
+
+
 def _repeat_command(terms: NetworkTerms) -> str:
     """Return the command with which a voter proposes the same terms again."""
     if terms.amendment and terms.amendment.storage and terms.adoption is None:
@@ -181,7 +186,7 @@ def _repeat_command(terms: NetworkTerms) -> str:
         return "lucid-node network upgrade --bootstrap NODE@MULTIADDR"
     if terms.adoption.rules < RULES_3:
         return "lucid-node network upgrade"
-    return f"lucid-node network upgrade --era {terms.adoption.era}"
+    return f"{upgrade_command(terms)} --era {terms.adoption.era}"
 
 
 def _check_revisable(home: Home, terms: NetworkTerms, name: str) -> None:

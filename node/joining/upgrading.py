@@ -14,7 +14,7 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from consensus.params import RULES_3
+from consensus.params import RULES_3, RULES_4
 from consensus.replicas.terms import StorageTerms
 from consensus.signing import KeyPair
 from node.alerts.passed_files import UPGRADE, PassedFile, note_passed
@@ -24,7 +24,7 @@ from node.files.output_files import output
 from node.home.data_directory import Home
 from node.home.peer_names import ID_DIGITS
 from node.joining.enrolment import FetchedNetwork
-from node.joining.revisions import check_adoption, check_storage, install_revision, stored_chain
+from node.joining.revisions import check_adoption, check_storage, install_revision, stored_chain, upgrade_command
 from node.network_spec import network_file
 from node.network_spec.membership import joined_network, load, sign_terms
 from node.network_spec.network_file import Adoption, Amendment, BootstrapNode, NetworkTerms, VoterSignature
@@ -38,14 +38,14 @@ NOTICE_ERAS: Final = 2
 """The default adoption is this many eras after the current one, so members have at least one whole era to prepare."""
 NOTICE_ERAS_MAX: Final = 520
 """The latest adoption, in eras from now: ten years on mainnet. A later one is a typing error."""
-_START_AGAIN: Final = "make a new proposal with `lucid-node network upgrade`"
 
 
 @dataclass(frozen=True, slots=True)
 class UpgradeRequest:
     """The rules to adopt, their first era unless it is the default, and any new bootstrap nodes or storage terms."""
 
-    rules: int = RULES_3
+    rules: int | None = None
+    """By default rules 3, or newer ones that the network has announced. Rules 4 exclude release 0.7.0."""
     era: int | None = None
     bootstrap: tuple[BootstrapNode, ...] = ()
     storage: StorageChoice = NO_CHOICE
@@ -69,7 +69,8 @@ class UpgradePlan:
 def plan_upgrade(home: Home, unlock_identity: Callable[[], KeyPair], request: UpgradeRequest) -> UpgradePlan:
     """Prepare the founder's revision or a voter's proposal, without changing anything. Raises CommandError."""
     held = _held_terms(home)
-    adoptions = _choose_adoptions(home, held, request)
+    rules = request.rules or max(RULES_3, held.newest_rules)
+    adoptions = _choose_adoptions(home, held, rules, request)
     storage = _choose_storage(held, request.storage)
     identity = unlock_identity()
     is_founder = identity.public == held.genesis.author and held.amendment is None
@@ -83,7 +84,7 @@ def plan_upgrade(home: Home, unlock_identity: Callable[[], KeyPair], request: Up
         )
         terms = network_file.with_adoptions(terms, adoptions)
         return UpgradePlan(held, FetchedNetwork(sign_terms(terms, identity), terms))
-    if request.rules != RULES_3:
+    if rules < RULES_3:
         raise CheckFailedError("only the founder can sign an upgrade to rules 2: leave out --rules")
     amendment = _next_amendment(home, held, _current_voters(home, held, identity))
     amendment = replace(
@@ -100,17 +101,18 @@ def plan_signature(home: Home, unlock_identity: Callable[[], KeyPair], files: Se
     terms = replace(held, amendment=copies[0].amendment)
     if any(copy.amendment != terms.amendment for copy in copies):
         raise UsageError("these files are different proposals: agree on one, and sign only that")
+    start_again = f"make a new proposal with `{upgrade_command(terms)}`"
     if terms.amendment != held.amendment and not network_file.newer(terms, held):
-        raise UsageError(f"the voters have signed a later amendment than {files[0]}: {_START_AGAIN}")
+        raise UsageError(f"the voters have signed a later amendment than {files[0]}: {start_again}")
     if any(era_start(terms, era) <= wall_ms() for _, era in {*terms.adoptions} - {*held.adoptions}):
-        raise UsageError(f"the date in {files[0]} has passed: {_START_AGAIN}")
+        raise UsageError(f"the date in {files[0]} has passed: {start_again}")
     check_adoption(home, held, terms, files[0])
     check_storage(held, terms, files[0], calendar_of(held).epoch(wall_ms()))
     identity = unlock_identity()
     assert terms.amendment is not None, "_read_proposal has checked it"
     if _current_voters(home, held, identity) != network_file.voters_of(held.genesis, terms.amendment.proof).nodes:
         raise CheckFailedError(
-            f"{files[0]} names other voters than this node's chain: if this node is up to date, {_START_AGAIN}"
+            f"{files[0]} names other voters than this node's chain: if this node is up to date, {start_again}"
         )
     return _add_signature(home, held, terms, [one for copy in copies for one in copy.signatures], identity)
 
@@ -147,30 +149,32 @@ def _held_terms(home: Home) -> NetworkTerms:
     return held
 
 
-def _choose_adoptions(home: Home, held: NetworkTerms, request: UpgradeRequest) -> tuple[Adoption, ...]:
+def _choose_adoptions(home: Home, held: NetworkTerms, rules: int, request: UpgradeRequest) -> tuple[Adoption, ...]:
     """Return the dates of the rules after an upgrade, keeping those that the chain has settled. Raises CommandError."""
     name = held.genesis.name
-    if request.rules < held.newest_rules:
+    if rules < held.newest_rules:
         raise CheckFailedError(f"{name} follows or has announced rules {held.newest_rules}: leave out --rules")
     with stored_chain(home) as chain:
         followed = chain.followed_terms(held)
         settled = tuple(adoption for adoption in followed.adoptions if chain.has_passed(followed, adoption.era))
     current = max(settled, default=Adoption(held.genesis.rules, 0))
-    if current.rules == request.rules:
+    if current.rules == rules:
         if (request.era is None and (request.bootstrap or request.storage != NO_CHOICE)) or (
             settled and request.era == current.era
         ):
             return settled
         since = f"since {format_time(era_start(held, current.era))}" if settled else "from its start"
+        newer = "" if rules == RULES_4 else f"adopt rules {RULES_4} with --rules {RULES_4}, or "
         raise CheckFailedError(
             f"{name} has followed rules {current.rules} {since}: there is nothing to upgrade, "
-            "unless you change its storage terms with --copies or --lease"
+            f"unless you {newer}change its storage terms with --copies or --lease"
         )
-    era = _choose_era(request.era, held)
-    # Members may rely on an earlier date that was announced for rules 2 alone.
-    kept = {rules: at for rules, at in followed.adoptions if rules < request.rules and at != held.rules_3_era}
-    pending = range(current.rules + 1, request.rules + 1)
-    return (*settled, *(Adoption(rules, min(era, kept.get(rules, era))) for rules in pending))
+    era = _choose_era(request.era, held, rules)
+    # Members may rely on an earlier date that was announced for older rules alone.
+    moved = dict(held.adoptions).get(rules)
+    kept = {older: at for older, at in followed.adoptions if older < rules and at != moved}
+    pending = range(current.rules + 1, rules + 1)
+    return (*settled, *(Adoption(version, min(era, kept.get(version, era))) for version in pending))
 
 
 def _choose_storage(held: NetworkTerms, choice: StorageChoice) -> StorageTerms | None:
@@ -183,11 +187,13 @@ def _choose_storage(held: NetworkTerms, choice: StorageChoice) -> StorageTerms |
     return storage if is_needed else None
 
 
-def _choose_era(wanted: int | None, held: NetworkTerms) -> int:
+def _choose_era(wanted: int | None, held: NetworkTerms, rules: int) -> int:
     """Return the requested era, else one that is already announced, else the default. Raise UsageError."""
     current = calendar_of(held).era(wall_ms())
     if wanted is None:
-        return held.adoption.era if held.adoption and held.adoption.era > current else current + NOTICE_ERAS
+        # Members need the full notice to install a release with rules 4, whatever date older rules have.
+        announced = held.adoption if rules < RULES_4 or held.newest_rules == RULES_4 else None
+        return announced.era if announced and announced.era > current else current + NOTICE_ERAS
     if not current < wanted <= current + NOTICE_ERAS_MAX:
         problem = "has already begun" if wanted <= current else "is too far away"
         raise UsageError(

@@ -252,6 +252,7 @@ FINDINGS: Final = _by_name(
         "reference/network.md#the-node-finds-no-other-member": "peers, directory",
         "reference/network.md#start-from-a-checkpoint": "chain",
         "reference/voters.md#choose-the-voters": "finality.single, admission",
+        "reference/voters.md#voters-by-work": "finality.coming",
         "reference/voters.md#when-finality-waits": "finality, chain.stalled",
         "reference/voters.md#install-a-newer-network-file": "revision",
         "reference/voters.md#upgrade-an-existing-network": "finality.founder",

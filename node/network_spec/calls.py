@@ -86,6 +86,13 @@ class RestoreStatus(TypedDict):
     nodes: Annotated[list[Hex], "The voters whose signatures it waits for."]
 
 
+class ComingVoter(TypedDict):
+    """A member that is on course to become a voter by its work, without a decision of the voters."""
+
+    node: Hex
+    earliest: Annotated[Time, "The start of the first era in which it can be nominated."]
+
+
 class FinalityStatus(TypedDict):
     """The voters on which finality depends, and this node's part in it."""
 
@@ -99,6 +106,9 @@ class FinalityStatus(TypedDict):
     is_voter: Annotated[bool, "Whether this node is a voter."]
     unconfirmed: Annotated[int, "After a restore: how many more voters must sign before this node votes again."]
     node: NotRequired[Annotated[Hex, "This node."]]
+    coming: NotRequired[
+        Annotated[list[ComingVoter], "The members that may become voters by their work, soonest first."]
+    ]
     restore: NotRequired[RestoreStatus]
     own_problem: NotRequired[OwnProblem]
     no_blocks_since: NotRequired[Annotated[Time, "The time of this node's newest block, if over two epochs ago."]]
@@ -191,6 +201,7 @@ class CreateNetworkArguments(TypedDict):
     name: Annotated[str, "1 to 32 lower-case letters, digits and hyphens."]
     mode: Annotated[str, "`mainnet`, `sandbox` or `devnet`."]
     replicas_gb: Annotated[int, "The disk space to offer to other members."]
+    rules: NotRequired[Annotated[int, "The version of the consensus rules, from 1 to 4 (default: 3)."]]
 
 
 CREATE_NETWORK: Final = DaemonCall(

@@ -36,6 +36,7 @@ def law_of(terms: NetworkTerms) -> ConsensusConfig:
         difficulty,
         rules_2_era=terms.rules_2_era,
         rules_3_era=terms.rules_3_era,
+        rules_4_era=terms.rules_4_era,
     )
 
 

@@ -7,7 +7,7 @@
 The ID covers only the genesis, so the author can sign new bootstrap addresses under a higher sequence number without
 creating a different network. The file is text, so that it can be read, emailed and shown as a QR code:
 
-    lucid-network 1                    (2 or 3 if the network has or adopts those rules; 4 with storage terms)
+    lucid-network 1                    (2 or 3 with those rules; 4 with storage terms; 5 with rules 4)
     # comments, regenerated whenever the file is written and ignored when it is read
     base32 (RFC 4648, upper case, no padding) of Signed { body, signature }, 64 characters per line
 
@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Annotated, ClassVar, Final, NamedTuple
 
 from consensus.encoding import MalformedError, decode
 from consensus.ids import NO_NETWORK, Millis, Network, NodeId
-from consensus.params import ERA_LOT, RANK_MS_MIN, RULES_1, RULES_2, RULES_3, LeaderRule
+from consensus.params import ERA_LOT, RANK_MS_MIN, RULES_1, RULES_2, RULES_3, RULES_4, LeaderRule
 from consensus.records import Added, Between, Most, Size, from_value, pack, unpack
 from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
 from consensus.signing import KeyPair, digest, verify
@@ -40,8 +40,7 @@ if TYPE_CHECKING:
 
 HEADER: Final = "lucid-network 1"
 HEADER_2: Final = "lucid-network 2"
-_WITH_STORAGE: Final = 4
-_HEADERS: Final = {RULES_1: HEADER, RULES_2: HEADER_2, RULES_3: "lucid-network 3", _WITH_STORAGE: "lucid-network 4"}
+_HEADERS: Final = tuple(f"lucid-network {version}" for version in range(1, 6))
 _LETTERS: Final = re.compile("[A-Z2-7]+")
 QR_PREFIX: Final = "LUCID-NETWORK:1:"
 """The prefix of the base32 text in a QR code, whose alphanumeric mode has capitals, digits, colon and hyphen."""
@@ -123,7 +122,7 @@ class Genesis:
     adjusted (docs/internals/protocol.md §3).
     """
     carrier: Carrier
-    rules: Annotated[int, Between(RULES_1, RULES_3), Added()] = RULES_1
+    rules: Annotated[int, Between(RULES_1, RULES_4), Added()] = RULES_1
     """The version of the consensus rules with which the network starts."""
 
 
@@ -151,6 +150,7 @@ class Amendment:
     """Empty if the author's bootstrap nodes apply."""
     storage: Annotated[StorageTerms | None, Added()] = None
     """None if the author's storage terms apply."""
+    adoption_4_era: Annotated[int, Between(0, 1 << 32), Added()] = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,6 +183,8 @@ class NetworkTerms:
     """The era from which a network that started with rules 1 follows rules 2, or 0 if it has not adopted them."""
     adoption_3_era: Annotated[int, Between(0, 1 << 32), Added()] = field(default=0, kw_only=True)
     """The same for rules 3."""
+    adoption_4_era: Annotated[int, Between(0, 1 << 32), Added()] = field(default=0, kw_only=True)
+    """The same for rules 4."""
     amendment: Annotated[Amendment | None, Added()] = field(default=None, kw_only=True)
     signatures: Annotated[tuple[VoterSignature, ...], Most(ERA_LOT), Added()] = field(default=(), kw_only=True)
     """The voters' signatures of the amendment, in order of node ID."""
@@ -209,9 +211,14 @@ class NetworkTerms:
         return 0 if self.genesis.rules >= RULES_3 else (self.amendment or self).adoption_3_era or None
 
     @property
+    def rules_4_era(self) -> int | None:
+        """The same for rules 4."""
+        return 0 if self.genesis.rules >= RULES_4 else (self.amendment or self).adoption_4_era or None
+
+    @property
     def adoptions(self) -> tuple[Adoption, ...]:
         """The changes of the rules since the genesis, past or announced, oldest first."""
-        eras = {RULES_2: self.rules_2_era, RULES_3: self.rules_3_era}
+        eras = {RULES_2: self.rules_2_era, RULES_3: self.rules_3_era, RULES_4: self.rules_4_era}
         return tuple(Adoption(rules, era) for rules, era in eras.items() if era)
 
     @property
@@ -223,6 +230,13 @@ class NetworkTerms:
     def newest_rules(self) -> int:
         """The version of the rules after all those changes."""
         return (self.adoption or self.genesis).rules
+
+    @property
+    def version(self) -> int:
+        """The number in the file's first line, by which an earlier release sees that it cannot read the file."""
+        if self.newest_rules == RULES_4 or self.adoption_4_era:  # an amendment may override the author's date
+            return 5
+        return 4 if self.stated_storage else self.newest_rules
 
     @property
     def bootstrap_nodes(self) -> tuple[BootstrapNode, ...]:
@@ -345,10 +359,11 @@ def with_amendment(signed: Signed, source: NetworkTerms) -> tuple[Signed, Networ
 def with_adoptions(terms: NetworkTerms, adoptions: Sequence[Adoption]) -> NetworkTerms:
     """Return unsigned terms with other dates for the rules. They go into the amendment if there is one."""
     eras = dict(adoptions)
-    second, third = eras.get(RULES_2, 0), eras.get(RULES_3, 0)
+    second, third, fourth = (eras.get(rules, 0) for rules in (RULES_2, RULES_3, RULES_4))
     if terms.amendment is None:
-        return replace(terms, adoption_era=second, adoption_3_era=third)
-    return replace(terms, amendment=replace(terms.amendment, adoption_era=second, adoption_3_era=third))
+        return replace(terms, adoption_era=second, adoption_3_era=third, adoption_4_era=fourth)
+    amendment = replace(terms.amendment, adoption_era=second, adoption_3_era=third, adoption_4_era=fourth)
+    return replace(terms, amendment=amendment)
 
 
 def _read(body: bytes) -> NetworkTerms:
@@ -425,9 +440,10 @@ def combine(files: Sequence[Signed]) -> tuple[Signed, NetworkTerms]:
     return with_amendment(latest, max(terms.values(), key=_amendment_rank))
 
 
-def _revision_rank(terms: NetworkTerms) -> tuple[int, int, int, bytes]:
+def _revision_rank(terms: NetworkTerms) -> tuple[int, int, int, int, bytes]:
     """Order the author's revisions. An author who has used a sequence number twice must not cause two dates."""
-    return terms.sequence, terms.adoption_3_era, terms.adoption_era, pack(terms.storage) if terms.storage else b""
+    storage = pack(terms.storage) if terms.storage else b""
+    return terms.sequence, terms.adoption_4_era, terms.adoption_3_era, terms.adoption_era, storage
 
 
 def _amendment_rank(terms: NetworkTerms) -> tuple[int, int, bytes]:
@@ -441,7 +457,7 @@ def check_terms(terms: NetworkTerms) -> None:
     check_genesis(terms.genesis)
     for part in (terms, terms.amendment):
         if part is not None:
-            _check_eras(terms.genesis.rules, part.adoption_era, part.adoption_3_era)
+            _check_eras(terms.genesis.rules, part.adoption_era, part.adoption_3_era, part.adoption_4_era)
             _check_bootstrap(part.bootstrap, terms.genesis.carrier)
             _check_lease(part.storage or ORIGINAL_TERMS, terms.genesis)
     if bool(terms.amendment) != bool(terms.signatures):
@@ -457,12 +473,14 @@ def check_terms(terms: NetworkTerms) -> None:
         check_successor(stages[:at], stage)
 
 
-def _check_eras(first_rules: int, second: int, third: int) -> None:
-    """Raise MalformedError unless a network can adopt rules 2 and 3 in these eras. An era of 0 means never."""
-    if (second and first_rules >= RULES_2) or (third and first_rules >= RULES_3):
-        raise MalformedError(f"a network that started with rules {first_rules} cannot adopt them")
-    if third and first_rules == RULES_1 and not 0 < second <= third:
-        raise MalformedError("a network cannot adopt rules 3 before rules 2")
+def _check_eras(first_rules: int, second: int, third: int, fourth: int) -> None:
+    """Raise MalformedError unless a network can adopt rules 2, 3 and 4 in these eras. An era of 0 means never."""
+    eras = {RULES_2: second, RULES_3: third, RULES_4: fourth}
+    for rules, era in eras.items():
+        if era and first_rules >= rules:
+            raise MalformedError(f"a network that started with rules {first_rules} cannot adopt them")
+        if era and first_rules < rules - 1 and not 0 < eras[rules - 1] <= era:
+            raise MalformedError(f"a network cannot adopt rules {rules} before rules {rules - 1}")
 
 
 def _check_lease(storage: StorageTerms, genesis: Genesis) -> None:
@@ -542,8 +560,7 @@ def write_file(signed: Signed, comments: Sequence[str]) -> str:
     """Return the text of a network file, with the given comment lines."""
     body = b32encode(pack(signed)).decode().rstrip("=")
     lines = [body[at : at + 64] for at in range(0, len(body), 64)]
-    terms = _read(signed.body)
-    header = _HEADERS[_WITH_STORAGE if terms.stated_storage else terms.newest_rules]
+    header = _HEADERS[_read(signed.body).version - 1]
     return "\n".join([header, *(f"# {comment}" for comment in comments), *lines, ""])
 
 
@@ -553,13 +570,13 @@ def read_file(text: str) -> Signed:
         raise MalformedError(f"a network file has {FILE_BYTES_MAX} bytes at most")
     # Accept text copied from an email: quoted, surrounded by other text, and with comments wrapped over two lines.
     rows = [row.replace("\u00a0", " ").encode("ascii", "ignore").decode().strip("> \t") for row in text.splitlines()]
-    start = next((at for at, row in enumerate(rows) if row in _HEADERS.values()), None)
+    start = next((at for at, row in enumerate(rows) if row in _HEADERS), None)
     if start is None and has_prefix(QR_PREFIX, text):
         return unpack(Signed, decode_code(QR_PREFIX, text, FILE_BYTES_MAX))
     if start is None and any(re.fullmatch("lucid-network [0-9]+", row) for row in rows):
         raise MalformedError("its first line names a version that needs a later release of Lucid")
     if start is None:
-        raise MalformedError(f"its first line is not “{'” or “'.join(_HEADERS.values())}”")
+        raise MalformedError(f"its first line is not “{'” or “'.join(_HEADERS)}”")
     groups = groupby(filter(None, rows[start + 1 :]), key=lambda row: _LETTERS.fullmatch(row) is not None)
     runs = ("".join(run) for is_base32, run in groups if is_base32)
     return unpack(Signed, decode_base32(max(runs, key=len, default="").lower()))

@@ -16,6 +16,7 @@ from consensus.params import (
     RANK_MS_MIN,
     RANKS,
     RULES_3,
+    RULES_4,
     LeaderRule,
     Params,
     bounds,
@@ -26,8 +27,10 @@ from node.exits import UsageError
 from node.network_spec.network_file import LEASE_DAYS_MIN, Mode, Timing
 from node.network_spec.storage_terms import default_storage
 
+NEWEST_RULES: Final = RULES_4
+"""The rules for a network that a person creates in the web UI or by the guide."""
 DEFAULT_RULES: Final = RULES_3
-"""The version of the consensus rules for new networks and simulations."""
+"""The version of the consensus rules for new networks and simulations unless one is named. Release 0.7.0 has it."""
 
 PARAMETERS: Final[Mapping[str, str]] = {
     "slot_ms": "slot length in ms; vote_ms and rank_ms are fitted to it unless you set them",

@@ -327,7 +327,7 @@ def _network(
 
 
 def _consensus_of(terms: NetworkTerms) -> tuple[object, ...]:
-    return params_of(terms.genesis), terms.rules_2_era, terms.rules_3_era
+    return params_of(terms.genesis), terms.rules_2_era, terms.rules_3_era, terms.rules_4_era
 
 
 @asynccontextmanager

@@ -1,15 +1,19 @@
 """A club of running consensus participants under rules 2."""
 
+from collections.abc import Callable
+
+import pytest
+
 from consensus.blocks.actions import Topic
 from consensus.blocks.block import Block, read_block
 from consensus.blocks.checkpoint import Checkpoint
 from consensus.history.handover_log import HandOverLog
-from consensus.history.proof import ChainProof
+from consensus.history.proof import ChainProof, check, genesis_trust
 from consensus.history.snapshot import PROOF
 from consensus.history.succession import NEWEST, with_hand_overs
 from consensus.reasons import Reason
 from consensus.records import unpack
-from tests.consensus.clusters import Cluster
+from tests.consensus.clusters import Cluster, verify
 
 
 class Club(Cluster):
@@ -48,3 +52,20 @@ class Club(Cluster):
     def proof(self, number: int) -> ChainProof:
         node = self.up[number]
         return with_hand_overs(unpack(ChainProof, node.rows[PROOF, (NEWEST,)]), HandOverLog(node.stored))
+
+
+def run_until(club: Club, holds: Callable[[Checkpoint], object]) -> None:
+    """Run to the first epoch whose checkpoint meets a condition. No vote has been cast in it yet."""
+    for _ in range(30):
+        if holds(club.checkpoint()):
+            return
+        club.epochs(1)
+    pytest.fail("the condition did not hold within 30 epochs")
+
+
+def assert_provable(club: Club) -> None:
+    """Check that the running nodes finalise, and can prove it from the genesis."""
+    start = club.checkpoint().epoch
+    assert club.is_finalising(*club.up)
+    for number in club.up:
+        assert check(club.proof(number), genesis_trust(club.spec), verify).final.hour >= start

@@ -1,14 +1,12 @@
 """Rules 3 on running participants: the floor of three voters, trials, sponsors, resignations and the adoption."""
 
 import random
-from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
 
 from consensus.blocks.actions import Topic
 from consensus.blocks.block import block_id, read_block
-from consensus.blocks.checkpoint import Checkpoint
 from consensus.blocks.state import at_slot
 from consensus.blocks.transition import extend
 from consensus.history import checkpoint_sync
@@ -20,7 +18,7 @@ from consensus.history.trusted_voters import start_at_trusted, voter_sets
 from consensus.params import DEVNET, RULES_2, RULES_3, Params, absent_epochs
 from consensus.reasons import Acceptance, Reason
 from consensus.records import unpack
-from tests.consensus.clubs import Club
+from tests.consensus.clubs import Club, assert_provable, run_until
 from tests.consensus.clusters import LASTING, verify
 from tests.consensus.worlds import FULL, NETWORK, ChainBuilder
 from tests.seeds import each_seed
@@ -36,23 +34,6 @@ def cases(values: range, quick: set[int]) -> list[object]:
 
 def club_of(founders: int, guests: int = 0, params: Params = LASTING) -> Club:
     return Club(founders, params, rules_2_era=0, rules_3_era=0, guests=guests)
-
-
-def run_until(club: Club, holds: Callable[[Checkpoint], object]) -> None:
-    """Run to the first epoch whose checkpoint meets a condition. No vote has been cast in it yet."""
-    for _ in range(30):
-        if holds(club.checkpoint()):
-            return
-        club.epochs(1)
-    pytest.fail("the condition did not hold within 30 epochs")
-
-
-def assert_provable(club: Club) -> None:
-    """Check that the running nodes finalise, and can prove it from the genesis."""
-    start = club.checkpoint().epoch
-    assert club.is_finalising(*club.up)
-    for number in club.up:
-        assert check(club.proof(number), genesis_trust(club.spec), verify).final.hour >= start
 
 
 def test_holiday_leaves_three_voters_so_another_may_then_depart():

@@ -14,9 +14,8 @@ from consensus.members.roster import DECISIONS_MAX, Decision, count_ballots
 from consensus.members.tally import Credit, Work
 from consensus.params import DEVNET, RULES_2, RULES_3, RULES_4, SMALL, UNCLE_SLOTS
 from consensus.reasons import Reason
-from tests.consensus.clubs import Club
+from tests.consensus.clubs import Club, assert_provable, run_until
 from tests.consensus.clusters import LASTING
-from tests.consensus.test_rules_3 import assert_provable, run_until
 from tests.consensus.worlds import FULL, NETWORK, ChainBuilder, key, named
 from tests.vectors import rules_4
 from tests.vectors.stored import vector

@@ -6,9 +6,10 @@ import pytest
 
 from consensus.blocks.checkpoint import Duty, EpochChanges, IncludedReport
 from consensus.blocks.epoch_transition import next_checkpoint
-from consensus.blocks.membership import VOTER_MB_MIN, qualified_voters
+from consensus.blocks.membership import VOTER_MB_MIN, coming_voters, qualified_voters
 from consensus.blocks.settlement import usual_work_at, vote_share
 from consensus.members.report import pack_statements, witnesses
+from consensus.members.roster import Decision
 from consensus.members.statements import statement_rule
 from consensus.members.tally import Credit, Work
 from consensus.params import MAINNET, RULES_3, RULES_4, settled_epochs
@@ -160,3 +161,15 @@ def test_idle_majority_does_not_lower_the_work_that_a_vote_requires():
     assert {*qualified_voters(club.spec.params, at, at.epoch, RULES_3)} == {*club.nodes}
     assert qualified_voters(club.spec.params, at, at.epoch, RULES_4) == [club.nodes[0]]
     assert {*qualified_voters(club.spec.params, at, at.epoch, RULES_4, club.nodes[5:])} == {*club.nodes[::5]}
+
+
+def test_coming_voter_is_announced_three_weeks_before_it_can_be_nominated():
+    club = Hours(*[(1_000, ALWAYS)] * 5, (1_000, DAY))
+    *voters, dismissed, idle, _laptop = club.nodes
+    at = club.run(MAINNET.voter_hours // 4).recent[-1]
+    decisions = {dismissed: Decision(admitted=False, epoch=0)}
+    three = tuple(voter for voter in at.voters if voter.node in voters)
+    at = replace(at, voters=three, successors=three, roster=replace(at.roster, decisions=decisions, rules=RULES_3))
+    assert coming_voters(MAINNET, at) == {idle: 5 * MAINNET.era_hours}
+    assert coming_voters(MAINNET, replace(at, epoch=at.epoch - 1)) == {}
+    assert coming_voters(MAINNET, replace(at, roster=replace(at.roster, rules=RULES_4))) == {}

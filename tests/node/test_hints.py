@@ -73,6 +73,8 @@ PLAIN_VALUES: Final = {
             "guest_text: text",
             "invite: link",
             "overview: key",
+            "archive: key",
+            "finality: ids",
             "governance: name",
             "network: name",
             "network: row['node'][:ID_DIGITS]",

@@ -157,7 +157,7 @@ def python_verdict(proof: bytes, trust: TrustPoint) -> list[str] | str:
         return str(error)
 
 
-@pytest.mark.parametrize("name", ["chain_proof_v2", "amendment_v1", "network_v4"])
+@pytest.mark.parametrize("name", ["chain_proof_v2", "amendment_v1", "network_v4", "network_v5"])
 def test_network_file_with_later_rules_is_read(home: Home, tmp_path: Path, name: str) -> None:
     (tmp_path / "club.network").write_text(vector(name)["network"]["file"])
     assert load(tmp_path / "club.network")[1].network.hex() == vector(name)["network"]["id"]

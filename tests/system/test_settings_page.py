@@ -82,6 +82,7 @@ async def test_node_is_set_up_in_a_browser(kind: str, homes: Homes) -> None:
         await check_page(tab, "Create a network")
         await submit(tab, "[action$=create]", name="club", code=new_code(home, secret))
         await check_page(tab, "Members of club")
+        assert (await typed(home.path, "network", "show"))["rules"] == 4
         await tab.press(".copy")
         assert (await tab.run("return String(getSelection())")).startswith("lucid-join:")
         await typed(homes.path(1), "network", "join", await tab.run("return invitation.textContent"))

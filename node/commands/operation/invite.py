@@ -3,6 +3,7 @@
 import argparse
 from typing import Final
 
+from consensus.params import RULES_4
 from node.commands.options import CommandParser, logged
 from node.commands.qr import render_qr
 from node.control.client import NoDaemonError, ask
@@ -44,9 +45,13 @@ def invite(_args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("It names only this node, which must be running when the invitation is used.")
         console.say("It works until 14 days after this node rotates its onion address.")
     console.say("Anyone who has it can join. It does not make them a voter.")
+    if terms.newest_rules < RULES_4:
+        console.say(f"Under rules {terms.newest_rules}, though, a member that stays online can become one unasked.")
     for line in explain_storage(terms):
         console.say(line)
-    if terms.stated_storage:
+    if terms.newest_rules >= RULES_4:
+        console.say("The new member needs a release later than 0.7.0.")
+    elif terms.stated_storage:
         console.say("The new member needs a release later than 0.4.0.")
     if status is None:
         console.say("This node is not running: start it with `lucid-node run`.")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import NodeId
-from consensus.params import RULES_1, RULES_2, RULES_3, LeaderRule, validate_params
+from consensus.params import RULES_1, RULES_2, RULES_3, RULES_4, LeaderRule, validate_params
 from consensus.records import pack
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX
@@ -96,7 +96,9 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
             f"--replicas-gb {args.replicas_gb} means {args.replicas_gb} GB of disk space. The network keeps {copies} "
             "copies: change that with `lucid-node network upgrade --copies COUNT`."
         )
-    if network.terms.stated_storage:
+    if network.terms.newest_rules >= RULES_4:
+        console.say("Members and auditors need a release later than 0.7.0.")
+    elif network.terms.stated_storage:
         console.say(
             "Members and auditors need a release later than 0.4.0. "
             "For 0.4.0, create the network with --copies 3 --lease none."
@@ -340,6 +342,7 @@ def _show(network: FetchedNetwork, console: Console, more: dict[str, object]) ->
         "rules": genesis.rules,
         "rules_2_era": terms.rules_2_era,
         "rules_3_era": terms.rules_3_era,
+        "rules_4_era": terms.rules_4_era,
         "amended_by": terms.signers,
         "ledgers": ledger_spans(terms),
         "treasury": None if payouts is None else format_address(payouts.treasury),
@@ -393,7 +396,7 @@ def _define_create(parser: CommandParser) -> None:
         "Writes the signed network file, and joins the network unless this node belongs to another. A mainnet is for "
         "real use. A sandbox has the same timing, but joining takes little proof of work. A devnet has slots of a few "
         "seconds. Members with release 0.4.0 can join only if you pass --copies 3 --lease none.",
-        examples=["lucid-node network create club --mode mainnet"],
+        examples=["lucid-node network create club --mode mainnet --rules 4"],
     )
     parser.add_argument(
         "name", metavar="NAME", help="the network's name: 1 to 32 lower-case letters, digits and hyphens"
@@ -425,9 +428,10 @@ def _define_create(parser: CommandParser) -> None:
     parser.add_argument(
         "--rules",
         type=int,
-        choices=(RULES_1, RULES_2, RULES_3),
+        choices=(RULES_1, RULES_2, RULES_3, RULES_4),
         default=parameters.DEFAULT_RULES,
-        help="the version of the consensus rules; release 0.3.0 needs 2 or 1, and earlier ones 1 (default: 3)",
+        help="the version of the consensus rules; choose 4, which credits part-time machines, unless a member runs "
+        "release 0.7.0 or earlier; release 0.3.0 needs 2 or 1, and earlier ones 1 (default: 3)",
     )
     parser.add_argument(
         "--admission-bits",

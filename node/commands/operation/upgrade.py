@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Sequence
 
 from consensus.ids import NodeId
-from consensus.params import RULES_2, RULES_3
+from consensus.params import RULES_2, RULES_3, RULES_4
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX
 from node.commands.confirming import add_yes
@@ -41,7 +41,12 @@ def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
     else:
         console.say(f"Wrote {out}. Every other member must run this{deadline}, while connected to a node that has it:")
         console.say("  lucid-node network update")
-        console.say("Members on release 0.5.0 or earlier need the file, and a newer Lucid only if theirs refuses it:")
+        if terms.newest_rules >= RULES_4:
+            console.say("Members on release 0.7.0 or earlier must upgrade Lucid first. They can also install the file:")
+        else:
+            console.say(
+                "Members on release 0.5.0 or earlier need the file, and a newer Lucid only if theirs refuses it:"
+            )
         console.say(f"  lucid-node network update {shell_word(out)}")
         announce_adoption(plan.held, terms, console)
         follow_revision(home, console)
@@ -65,7 +70,7 @@ def upgrade(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _plan(args: argparse.Namespace, home: Home) -> UpgradePlan:
     storage = StorageChoice(args.copies, args.lease)
     if not args.sign:
-        request = UpgradeRequest(args.rules or RULES_3, args.era, parse_bootstrap(args.bootstrap or (), None), storage)
+        request = UpgradeRequest(args.rules, args.era, parse_bootstrap(args.bootstrap or (), None), storage)
         return plan_upgrade(home, lambda: unlock(home, args.passphrase_file).identity, request)
     if args.rules or args.era is not None or args.bootstrap or storage != NO_CHOICE:
         raise UsageError("--sign cannot change a proposal: leave out --rules, --era, --bootstrap, --copies and --lease")
@@ -146,7 +151,7 @@ def define_upgrade(parser: CommandParser) -> None:
         "they are a quorum. Every member must install the result with `lucid-node network update` before it takes "
         "effect. Existing proofs stay valid.",
         examples=[
-            "lucid-node network upgrade",
+            "lucid-node network upgrade --rules 4",
             "lucid-node network upgrade --copies 5 --lease 2y",
             "lucid-node network upgrade --sign club.proposal",
         ],
@@ -161,8 +166,9 @@ def define_upgrade(parser: CommandParser) -> None:
     parser.add_argument(
         "--rules",
         type=int,
-        choices=(RULES_2, RULES_3),
-        help="the version to adopt; only the founder can choose 2, which release 0.3.0 can follow (default: 3)",
+        choices=(RULES_2, RULES_3, RULES_4),
+        help="the version to adopt; 4 credits part-time machines and needs a release later than 0.7.0; only the "
+        "founder can choose 2, which release 0.3.0 can follow (default: 3, or 4 once it is announced)",
     )
     parser.add_argument(
         "--bootstrap",

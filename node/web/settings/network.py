@@ -32,6 +32,7 @@ from node.network_spec.calls import (
     MemberRow,
 )
 from node.network_spec.membership import former_network_file, former_networks, joined_network, terms_in
+from node.network_spec.parameters import NEWEST_RULES
 from node.network_spec.storage_terms import storage_fields
 from node.text.value_parsers import decode_message, line
 from node.web.auth import OPERATOR, Authenticated, Form, check_totp, requires_totp
@@ -112,7 +113,9 @@ async def create_network(request: Request, ask: DaemonClientDep, who: Authentica
     offer = offered_gb(sent)
     await check_totp(request, who, sent)
     with about_field("name"):
-        await ask(CREATE_NETWORK, CreateNetworkArguments(name=name, mode=sent["mode"], replicas_gb=offer))
+        await ask(
+            CREATE_NETWORK, CreateNetworkArguments(name=name, mode=sent["mode"], replicas_gb=offer, rules=NEWEST_RULES)
+        )
     return restart_page(request, "/settings/network", joined=name)
 
 

@@ -199,7 +199,7 @@ function isFromElsewhere({ value, chain }, network, recordedIn) {
 
 async function verifyAnchors(verdict, { value, anchors, chain: whole }, networkSpec, progress, trusted) {
   const { network, founders } = networkSpec
-  const rules = Math.min(networkSpec.rules, RULES_2) // rules 3 keep the quorum rule of version 2
+  const rules = Math.min(networkSpec.rules, RULES_2) // rules 3 and 4 keep the quorum rule of version 2
   const voters = join(...[...founders].sort(compareBytes).flatMap((node) => [node, node])) // founders vote with their identity keys
   const started = startAtTrusted(whole, { network, server: founders[0], hour: 0, block: network, voters, rules }, trusted)
   if (!started) return null

@@ -3,7 +3,7 @@ import { decode, encode, MalformedError } from "./cbor.mjs"
 import { read, unpack } from "./records.mjs"
 import { digest, signedBy } from "./signing.mjs"
 
-const HEADERS = ["lucid-network 1", "lucid-network 2", "lucid-network 3", "lucid-network 4"]
+const HEADERS = ["lucid-network 1", "lucid-network 2", "lucid-network 3", "lucid-network 4", "lucid-network 5"]
 const QR_PREFIX = "LUCID-NETWORK:1:"
 const LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 const VOTERS_HEADER = "lucid-voters 1"

@@ -4,13 +4,17 @@ from unittest.mock import Mock
 
 import pytest
 
+from consensus.members.endorsement import Ballot
+from consensus.members.roster import DECISIONS_MAX, Roster, first_roster
 from node.daemon.storage_policy import storage_policy
-from node.daemon.voter_api import _ballots, _open_requests
+from node.daemon.voter_api import RESERVED_DECISIONS, _ballots, _check_reserve, _open_requests
 from node.daemon.voter_status import endorsers
+from node.exits import CheckFailedError
 from node.home.settings import Config
 from node.network_spec.storage_exclusion import has_share, is_excluded, is_marker, next_share_marker
 from tests.consensus.clubs import Club
 from tests.consensus.clusters import LASTING
+from tests.consensus.worlds import named
 
 FRIEND = 3
 
@@ -88,3 +92,15 @@ def test_a_share_is_revoked_in_the_epoch_of_its_grant() -> None:
     request(club, 0, 1)
     club.epochs(2)
     assert not has_own_space(club)
+
+
+def test_admissions_stop_short_of_a_full_roster_until_rules_4() -> None:
+    def roster(decisions: int, rules: int) -> Roster:
+        return Roster(2, 2, first_roster(map(named, range(decisions)), 0, 2).decisions, rules=rules)
+
+    most = DECISIONS_MAX - RESERVED_DECISIONS
+    known, new = ([Ballot(named(number), admit=True, voter=named(0))] for number in (1, DECISIONS_MAX))
+    for allowed in ((roster(most - 1, 3), new), (roster(most + 1, 3), known), (roster(most, 4), new)):
+        _check_reserve(*allowed)
+    with pytest.raises(CheckFailedError, match="kept for dismissals"):
+        _check_reserve(roster(most, 3), new)

@@ -1,5 +1,6 @@
 """What the node reports about finality, from running participants, and what the voter commands accept."""
 
+from dataclasses import replace
 from io import StringIO
 from itertools import combinations
 from pathlib import Path
@@ -12,6 +13,8 @@ import trio
 
 from consensus.blocks.finality import is_quorum, quorum_size
 from consensus.members.endorsement import Ballot
+from consensus.members.tally import Work
+from consensus.params import DEVNET
 from node.cli import parser
 from node.commands.operation import voters
 from node.daemon.chain_status import chain_status
@@ -101,6 +104,28 @@ def test_single_voter_is_advised_to_admit_until_it_has() -> None:
     state, _ = club.up[0].participant.next()
     assert [role_of(state.checkpoint, node) for node in club.builder.nodes] == ["voter", "admitted", "admitted"]
     assert (endorsers(state), finality(club, 0)["joining"], codes(finality(club, 0))) == ({}, 2, [])
+
+
+def test_voters_are_alerted_before_idle_members_become_voters() -> None:
+    club = Club(1, replace(DEVNET, voter_hours=24), Work(0, 0, 1_000), rules_2_era=0, rules_3_era=0, guests=2)
+    club.epochs(12)
+    status = finality(club, 0)
+    ids = [member["node"][:12] for member in status["coming"]]
+    assert sorted(ids) == sorted(node.hex()[:12] for node in club.builder.nodes[1:])
+    assert (codes(status, nodes=2), codes(finality(club, 1), nodes=2)) == (["finality.coming"], [])
+    assert f"the voter runs `lucid-node network admit --no-vote {' '.join(ids)}`" in [*describe_finality(status)][-1]
+    assert status["coming"][0]["earliest"] == CALENDAR.starts(27)
+    club.epochs(27 - club.checkpoint().epoch)
+    assert len(club.checkpoint().nominees) == len(finality(club, 0)["coming"]) == 2
+
+
+@pytest.mark.parametrize(("rules_4_era", "guests", "dismissed"), [(0, 2, ()), (None, 1, ()), (None, 2, (1,))])
+def test_no_alert_for_a_member_that_cannot_become_a_voter(rules_4_era, guests, dismissed) -> None:
+    club = Club(1, DEVNET, Work(0, 0, 1_000), rules_2_era=0, rules_3_era=0, rules_4_era=rules_4_era, guests=guests)
+    club.endorse(0, *dismissed, admit=False)
+    for _ in range(18):
+        club.epochs(1)
+        assert (finality(club, 0)["coming"], club.voters()) == ([], {0})
 
 
 def test_admitted_node_is_told_that_it_does_not_vote_yet() -> None:

@@ -60,7 +60,8 @@ class Friends:
         self._capsys, self._names = capsys, map("file{}".format, count())
         for module in (clusters, worlds):
             patch.setattr(module, "NETWORK", first.network)
-        self.club = Club(voters, params_of(genesis), rules_2_era=first.rules_2_era, rules_3_era=first.rules_3_era)
+        eras = {name: getattr(first, name) for name in ("rules_2_era", "rules_3_era", "rules_4_era")}
+        self.club = Club(voters, params_of(genesis), **eras)
         self.club.rules = cached_rules(self.club.spec)
         patch.setattr(adoption, "rules_of", lambda spec: (cached_rules(spec), self.club.builder.genesis))
         for module in (adoption, revisions, upgrading):
@@ -201,6 +202,33 @@ def test_voters_of_a_new_network_change_only_the_bootstrap_nodes(make: Make) -> 
     assert "not a loopback" in friends.refusal(1, "upgrade", "--bootstrap", MOVED.replace("ip4", "dns"))
     friends.install(friends.amend((1, 2), "--bootstrap", MOVED), 0)
     assert (len(friends.terms(0).bootstrap_nodes), friends.terms(0).adoptions) == (1, ())
+
+
+@pytest.mark.parametrize(("rules", "signers"), [(3, (0,)), (3, (1, 2)), (1, (0,))])
+def test_network_adopts_rules_4_only_when_they_are_named(make: Make, rules: int, signers: tuple[int, ...]) -> None:
+    friends = make(rules=rules)
+    if rules == 3:
+        assert "with --rules 4" in friends.refusal(0, "upgrade", expected=NO)
+        assert Path(friends.upgrade(0, "--copies", "4")).read_text().startswith("lucid-network 4\n")
+    file = friends.amend(signers, "--rules", "4", "--era", "3")
+    assert Path(file).read_text().startswith("lucid-network 5\n")
+    friends.install(file, 0, 1, 2)
+    friends.club.epochs(10)
+    assert [friends.rules(number) for number in range(3)] == [4, 4, 4]
+    assert friends.run(NEWCOMER, "network", "update", file)["rules_4_era"] == 3
+    assert "--rules" not in friends.refusal(0, "upgrade", expected=NO)
+    assert "announced rules 4" in friends.refusal(0, "upgrade", "--rules", "3", expected=NO)
+    friends.install(friends.amend((1, 2), "--copies", "6"), 0)
+    assert (friends.terms(0).rules_4_era, friends.terms(0).storage_terms.copies) == (3, 6)
+
+
+def test_rules_4_get_their_own_notice_and_leave_the_date_of_rules_3(make: Make) -> None:
+    friends = make(rules=2)
+    friends.upgrade(0, "--era", "3")
+    friends.upgrade(0, "--rules", "4")
+    assert friends.terms(0).adoptions == ((3, 3), (4, 4))
+    friends.upgrade(0, "--era", "6")
+    assert friends.terms(0).adoptions == ((3, 3), (4, 6))
 
 
 def test_former_quorum_is_refused_and_outranked(make: Make) -> None:

@@ -251,7 +251,24 @@ def test_storage_terms_match_their_vector_and_keep_the_network_id() -> None:
     assert vector("network_v4")["network"] == {"id": TERMS.network.hex(), "file": text}
     assert open_terms(read_file(text)) == terms
     with pytest.raises(MalformedError, match="later release"):
-        read_file(text.replace("network 4", "network 5"))
+        read_file(text.replace("network 4", "network 6"))
+
+
+def test_adoption_of_rules_4_matches_its_vector_and_keeps_the_network_id() -> None:
+    terms = replace(TERMS, adoption_era=2, adoption_3_era=2, adoption_4_era=3)
+    text = write_file(seal_terms(terms, AUTHOR), [])
+    assert vector("network_v5")["network"] == {"id": TERMS.network.hex(), "file": text}
+    assert (text.splitlines()[0], open_terms(read_file(text)).rules_4_era) == ("lucid-network 5", 3)
+
+
+@pytest.mark.parametrize(
+    ("first", "eras", "complaint"),
+    [(4, (0, 0, 3), "started with rules 4"), (2, (0, 0, 3), "4 before rules 3"), (1, (2, 4, 3), "4 before rules 3")],
+)
+def test_rules_4_come_after_rules_3(first: int, eras: tuple[int, int, int], complaint: str) -> None:
+    dates = dict(zip(("adoption_era", "adoption_3_era", "adoption_4_era"), eras, strict=True))
+    with pytest.raises(MalformedError, match=complaint):
+        seal_terms(replace(TERMS, genesis=replace(GENESIS, rules=first), **dates), AUTHOR)
 
 
 @pytest.mark.parametrize("storage", [StorageTerms(5, 0), StorageTerms(5, 719), StorageTerms(5, 720, 1 << 32)])
