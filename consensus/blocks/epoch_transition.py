@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from consensus.blocks import checkpoint
 from consensus.blocks.membership import complete_handover, follow_roster, next_roster, start_era
-from consensus.blocks.settlement import settle
+from consensus.blocks.settlement import excuse_misses, settle
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import FRESH_EPOCHS
 from consensus.members.roster import Roster
@@ -71,6 +71,7 @@ def next_checkpoint(
         electorate=_update_electorate(before, happened, credits_of, params),
         governed=governed,
     )
+    made = replace(made, misses=excuse_misses(spec, made))
     if made.final.hour >= made.named:
         made = complete_handover(made)
     made = replace(made, roster=next_roster(spec, before, made, happened))

@@ -24,8 +24,8 @@ from consensus.members.tally import Credit, EpochCredits, Work, credit, sum_cred
 from consensus.members.usual import confirmed_work, latest_confirmed
 from consensus.params import ACTIVE_EPOCHS, PER_MILLE, RULES_4, Params, usual_epochs
 
-VOTE_DUE_UPTIME: Final = 500
-"""Under rules 4, a vote is due only in an epoch with at least this uptime, in thousandths."""
+ONLINE_UPTIME: Final = 500
+"""Under rules 4, a node owes votes and blocks only in an epoch with at least this uptime, in thousandths."""
 
 
 def settle(
@@ -77,10 +77,33 @@ def vote_share(at: Checkpoint, node: NodeId) -> int:
         return votes_per_mille(at.duties, node)
     online = 0
     for settled in at.tally.epochs[-ACTIVE_EPOCHS:]:
-        entry = settled.get(node)
-        if entry is not None and entry.uptime >= VOTE_DUE_UPTIME:
+        if _was_online(settled, node):
             online |= 1 << (at.epoch - 1 - settled.epoch)
     return votes_per_mille({node: Duty(duty.voted, duty.due & online)}, node)
+
+
+def excuse_misses(spec: ConsensusConfig, at: Checkpoint) -> Mapping[bytes, tuple[int, ...]]:
+    """Return a checkpoint's misses without those of the nodes that were off in the epoch that it has just settled.
+
+    A sleeping node has lost those hours' credit and those slots already. If its weight fell too, the nodes that stay
+    on would lead far more than their share of the work even while it is on. A miss is charged some slots late, so the
+    epoch before counts as well. A pool has no uptime, and is never excused.
+    """
+    latest = at.tally.epochs[-2:]
+    epoch = latest[-1].epoch
+    if spec.rules_at(epoch) < RULES_4:
+        return at.misses
+    misses = dict(at.misses)
+    for entity, epochs in at.misses.items():
+        is_node = entity not in at.registry.pools
+        if epoch in epochs and is_node and not all(_was_online(settled, entity) for settled in latest):
+            misses[entity] = tuple(missed for missed in epochs if missed != epoch)
+    return {entity: epochs for entity, epochs in misses.items() if epochs}
+
+
+def _was_online(settled: EpochCredits, node: bytes) -> bool:
+    entry = settled.get(node)
+    return entry is not None and entry.uptime >= ONLINE_UPTIME
 
 
 def _by_witnesses_on_duty(

@@ -139,6 +139,17 @@ def test_vote_is_due_from_half_an_epoch_of_uptime():
         assert (vote_share(at, club.nodes[0]), vote_share(at, club.nodes[1])) == (share, 1_000)
 
 
+@pytest.mark.parametrize(("rules_4_era", "kept"), [(0, 7), (None, 24)])
+def test_misses_count_only_in_hours_in_which_a_node_is_on(rules_4_era, kept):
+    club = servers_and_laptops(rules_4_era=rules_4_era)
+    server, laptop, pool = club.nodes[0], club.nodes[2], named(1)
+    genesis = club.recent[0]
+    club.recent = [replace(genesis, registry=genesis.registry._replace(pools={pool: None}))]
+    club.misses = dict.fromkeys((server, laptop, pool), 1)
+    misses = club.run(72).recent[-1].misses
+    assert [sum(24 <= epoch < 48 for epoch in misses[entity]) for entity in (server, laptop, pool)] == [24, kept, 24]
+
+
 def test_includer_earns_its_share_of_reports_but_not_of_unreported_nights():
     tally = Hours((6_400, ALWAYS), *[(64, DAY)] * 4).run(72).recent[-1].tally
     assert sum((epoch.get(INCLUDER) or Credit(0, 0)).work for epoch in tally.epochs[-24:]) == 8 * (100 + 4)

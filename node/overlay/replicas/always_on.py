@@ -12,7 +12,7 @@ from typing import Final
 
 from consensus.blocks.checkpoint import Checkpoint
 from consensus.ids import NodeId
-from consensus.params import PER_MILLE
+from consensus.params import PER_MILLE, RULES_4
 
 JUDGED_EPOCHS: Final = 168
 LEAST_EPOCHS: Final = 24
@@ -32,11 +32,13 @@ def always_on_members(final: Checkpoint, led_epochs: int = JUDGED_EPOCHS) -> fro
     uptimes = Counter[bytes]()
     for settled in epochs.values():
         uptimes.update({node: credit.uptime for node, credit in settled.entries()})
+    # Rules 4 forget the misses of a node that was off, and give it a report whenever any witness is awake.
+    steps = (-1, 1) if final.rules < RULES_4 else ()
     for node in (
         final.led.keys() & final.registry.members.keys()
     ):  # a pool's blocks do not say which of its nodes was on
         led = set(final.led[node])
-        beside = {epoch + step for epoch in led for step in (-1, 1)}.difference(final.misses.get(node, ()))
+        beside = {epoch + step for epoch in led for step in steps}.difference(final.misses.get(node, ()))
         for epoch in (led | beside) & epochs.keys():
             reported = epochs[epoch].get(node)
             uptimes[node] += PER_MILLE - (0 if reported is None else reported.uptime)
