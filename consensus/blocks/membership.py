@@ -22,7 +22,7 @@ from consensus.ids import NodeId
 from consensus.members.admission import retarget
 from consensus.members.registry import enrol_early, next_registry
 from consensus.members.roster import AWAKE_EPOCHS, Roster, count_ballots, first_roster, record_presence
-from consensus.members.tally import Credit
+from consensus.members.tally import Credit, mean_storage
 from consensus.params import (
     RULES_1,
     RULES_2,
@@ -37,7 +37,7 @@ from consensus.params import (
 from consensus.rewards.electorate import update_voters
 
 VOTER_MB_MIN: Final = 100
-"""Under rules 4, a voter by work needs this much confirmed storage, on average over its reports."""
+"""Under rules 4, a voter by work needs this much storage, on average over the epochs in which it was online."""
 _HOPEFUL_UPTIME: Final = 600
 """The uptime, in thousandths, from which a member may still reach the 800 that a vote by work requires."""
 
@@ -263,6 +263,5 @@ def coming_voters(params: Params, at: Checkpoint) -> dict[NodeId, int]:
 
 
 def _stores_enough(at: Checkpoint, node: NodeId) -> bool:
-    """Judge by confirmed storage as well as credit, because an idle proposer earns credit for including reports."""
     known = at.tally.sums.get(node, Credit(0, 0))
-    return known.work > 0 and known.witnessed >= VOTER_MB_MIN * max(1, known.epochs)
+    return known.work > 0 and mean_storage(known, RULES_4) >= VOTER_MB_MIN

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple, Self
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from consensus.params import PER_MILLE, PPM
+from consensus.params import PER_MILLE, PPM, RULES_4
 
 RELAY_SHARE: Final = 4
 """Relayed bytes count up to a quarter of the stored bytes."""
@@ -178,6 +178,16 @@ def usual_work(tally: Tally, span: int) -> dict[bytes, int]:
         if at >= 0:
             made[name] = sorted(numbers)[at]
     return made
+
+
+def mean_storage(summed: Credit, rules: int) -> int:
+    """Return the MB that a node has stored on average in the epochs of its summed credits.
+
+    Under rules 4 an epoch with few witnesses confirms nothing but earns credit, so the credit can be the better
+    measure. It counts only beside some confirmed storage, because an idle proposer earns credit by including reports.
+    """
+    stored = max(summed.witnessed, summed.work) if rules >= RULES_4 and summed.witnessed else summed.witnessed
+    return stored // max(1, summed.epochs)
 
 
 def sum_credits(epoch: int, earned: Iterable[tuple[bytes, Credit]]) -> EpochCredits:

@@ -5,6 +5,7 @@ from typing import Final
 from consensus.blocks.state import State
 from consensus.ids import NodeId
 from consensus.members.roster import AWAKE_EPOCHS
+from consensus.members.tally import mean_storage
 from node.daemon.context import DaemonContext
 from node.home.settings import Config
 from node.network_spec.storage_exclusion import has_share, is_excluded
@@ -44,9 +45,7 @@ def storage_policy(
         excluded=frozenset(node for node in known if is_excluded(at.roster, node)),
         admitted=frozenset(at.key_of if at.roster is None else at.roster.admitted) | without_vote,
         contributors=frozenset(
-            NodeId(node)
-            for node, credit in at.tally.sums.items()
-            if credit.witnessed >= CONTRIBUTED_MB * max(1, credit.epochs)
+            NodeId(node) for node, credit in at.tally.sums.items() if mean_storage(credit, at.rules) >= CONTRIBUTED_MB
         ),
         always_on=(always_on & flagged(KEEPS_COPY, is_own=True)) - policy.leaving,
         is_current=final_lag <= AWAKE_EPOCHS,

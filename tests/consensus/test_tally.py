@@ -17,6 +17,7 @@ from consensus.members.tally import (
     decode_credits,
     encode_credits,
     live_ppm,
+    mean_storage,
     median,
     quorum,
     recompute,
@@ -186,3 +187,9 @@ def test_identities_without_work_have_at_most_a_twentieth_of_weight(sums: dict[b
 
 def test_unregistered_entity_has_no_weight_and_liveness_scales_weight() -> None:
     assert weights({A: Credit(100, 0), B: Credit(100, 0)}, {A: 900_000}) == {A: 90_000_000}
+
+
+def test_nights_with_few_witnesses_do_not_dilute_the_mean_storage_under_rules_4() -> None:
+    server, idle_proposer = Credit(2_400, 0, 24, 24_000, 800), Credit(2_400, 24, 24, 24_000, 0)
+    assert [mean_storage(server, rules) for rules in (3, 4)] == [33, 100]
+    assert [mean_storage(summed, 4) for summed in (idle_proposer, Credit(0, 0), server._replace(work=0))] == [0, 0, 33]
