@@ -9,12 +9,16 @@ Source: docs/internals/protocol.md §7; "latest message driven GHOST" (Zamfir, 2
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
+from typing import Final
 
 from consensus.blocks.block import Block, BlockBody
 from consensus.blocks.finality import Point
 from consensus.blocks.state import State
 from consensus.ids import Digest, NodeId
-from consensus.params import SERVER_RANK
+from consensus.params import RULES_1, RULES_4, SERVER_RANK
+
+RANKED_BLOCKS: Final = 4
+"""Under rules 4, the rank of a branch's first block decides a tie only while the branch has at most this many."""
 
 
 class BlockTreeNode:
@@ -95,11 +99,11 @@ class BlockTree:
                 self.justified = point
         return self.justified
 
-    def head(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes] = ()) -> State:
+    def head(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes] = (), rules: int = RULES_1) -> State:
         """Return the state of the block to build on, given each voter's latest head. Costs O(nodes in the tree)."""
-        return self._known_state(self._best(latest, expelled))
+        return self._known_state(self._best(latest, expelled, rules))
 
-    def _best(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes]) -> Digest:
+    def _best(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes], rules: int) -> Digest:
         at = self.justified.block if self._reach(self.justified.block) else self.root
         votes = Counter(block for voter, block in latest.items() if voter not in expelled)
         placed = {block: count for block, count in votes.items() if self._reach(block)}
@@ -114,8 +118,15 @@ class BlockTree:
             weight[leaves[block].parent] += weight[block]
             knows[leaves[block].parent] |= knows[block]
         deepest = self._deepest(at)
+
+        def rank(block: Digest) -> int:
+            # After a partition, each side has received the other's first block late. If their votes and lengths tie,
+            # only the hash looks the same to both.
+            is_old = rules >= RULES_4 and deepest[block] - leaves[block].depth >= RANKED_BLOCKS
+            return SERVER_RANK if is_old else leaves[block].rank
+
         while children := leaves[at].children:
-            at = min(children, key=lambda one: (not knows[one], -weight[one], -deepest[one], leaves[one].rank, one))
+            at = min(children, key=lambda one: (not knows[one], -weight[one], -deepest[one], rank(one), one))
         return at
 
     def _descendants(self, block: Digest) -> list[Digest]:

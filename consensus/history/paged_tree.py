@@ -22,6 +22,7 @@ from consensus.encoding import MalformedError
 from consensus.history.pages import BlockPage, PageEntry, Pages
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import FRESH_EPOCHS
+from consensus.params import RULES_1
 
 RECENT_BLOCKS: Final = 256
 """The number of most recently added blocks that stay in memory."""
@@ -134,12 +135,12 @@ class PagedTree(BlockTree):
             self._reach(entries[max(0, at - 1)].id)
         return super().parent(block)
 
-    def head(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes] = ()) -> State:
+    def head(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes] = (), rules: int = RULES_1) -> State:
         """Return the state of the block to build on. A damaged page leaves the tree, so that peers send it again."""
         while True:
             while self._damaged:
                 self._cut(self._damaged[0])
-            if (state := self.state(self._best(latest, expelled))) is not None:
+            if (state := self.state(self._best(latest, expelled, rules))) is not None:
                 return state
 
     def branch(self, block: Digest) -> Branch:

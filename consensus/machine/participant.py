@@ -298,7 +298,8 @@ class ConsensusParticipant:
         """Return the state of the block to build on."""
         if self._head is None or self._has_votes:
             expelled = {*self.tree.parent(self.tree.root).checkpoint.expelled, *self._doubles}
-            self._head = self.tree.head({voter: block for voter, (_, block) in self.latest.items()}, expelled)
+            heads = {voter: block for voter, (_, block) in self.latest.items()}
+            self._head = self.tree.head(heads, expelled, self.spec.rules_at(self._slot // self.params.hour_slots))
             self._has_votes = False
         return self._head
 

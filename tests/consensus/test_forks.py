@@ -11,7 +11,7 @@ from consensus.blocks.finality import Point
 from consensus.blocks.forks import BlockTree
 from consensus.blocks.state import State
 from consensus.ids import Digest, NodeId
-from consensus.params import SERVER_RANK
+from consensus.params import RULES_3, RULES_4, SERVER_RANK
 from tests.consensus.worlds import ChainBuilder, named
 
 GENESIS = ChainBuilder(1).genesis
@@ -82,6 +82,18 @@ def test_fork_choice_orders_by_weight_length_rank_then_id() -> None:
     ranked.add(block(2, rank=1), ROOT, is_late=False)
     ranked.add(block(3, rank=1), ROOT, is_late=False)
     assert ranked.head({}).id == named(2)
+
+
+def test_both_sides_of_a_long_partition_choose_the_same_branch_under_rules_4() -> None:
+    def chosen(own: int, length: int, rules: int) -> int:
+        tree = BlockTree(GENESIS)
+        for side in (100, 200):
+            for number in range(side, side + length):
+                tree.add(block(number), ROOT if number == side else named(number - 1), is_late=side != own)
+        return int.from_bytes(tree.head({}, rules=rules).id, "big") - length + 1
+
+    assert [chosen(own, 5, RULES_4) for own in (100, 200)] == [100, 100]
+    assert [chosen(200, 4, RULES_4), chosen(200, 5, RULES_3)] == [200, 200]
 
 
 def test_late_block_ranks_below_fallback_proposer() -> None:
