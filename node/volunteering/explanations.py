@@ -14,7 +14,7 @@ _HANDOVER: Final = {
     "no_successor": "every member that may store them has a copy already: more members must offer disk space, "
     "so that at least three others can store them",
     "not_accepted": "no other member has accepted them yet: they may be offline or full, or refuse the owner; "
-    "the node tries again in each epoch",
+    "the node tries again every few minutes",
     "rebuilt": "their records were rebuilt from files: the owner or another holder must first come online",
     "stopped": "the node is not running: start it with `lucid-node run`",
 }

@@ -235,7 +235,7 @@ class Repaired(NamedTuple):
 
 
 class Unplaced(NamedTuple):
-    """Event: no node in the placement order accepted the replica. It is retried in the next epoch."""
+    """Event: no node in the placement order accepted the replica. It is retried later."""
 
     chunk: Digest
     j: int

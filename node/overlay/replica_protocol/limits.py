@@ -60,6 +60,8 @@ class ReplicateLimits:
     """The most unwatched custodies renewed and checked per epoch, unless a full pass would then outlast an era."""
     retry_ms: int = 5_000
     """The retry delay for a placement that may succeed soon. It doubles up to one epoch."""
+    space_retry_ms: int = 4 * 60_000
+    """The interval at which a member that had no space is asked again."""
     incoming_max: int = 16
     """Concurrent incoming transfers."""
     incoming_peer_max: int = 4

@@ -134,7 +134,7 @@ class Membership:
     def _complete_job(self, now: Millis, custody: Custody, key: tuple[Digest, int], node: NodeId) -> list[Action]:
         """Complete a replica's placement, and introduce the chunk's owner and storage nodes to each other."""
         old = self._placing.old(key)
-        actions = self._placing.finish(now, key)
+        actions = self._placing.finish(now, key, node)
         actions += self._custodies.removals.set_heir(key[0], node, is_heir=not custody.owned)
         if old in custody.vacant:
             custody.vacant.remove(old)

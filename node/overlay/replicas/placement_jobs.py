@@ -4,7 +4,8 @@
 
 The owner is asked first only if another holder is repairing. A job is queued while its candidate is already fetching
 the maximum number of our replicas. A job that finds no holder because something failed is repeated with backoff
-(retries.py). Only one chunk at a time tries a silent candidate again, and the others follow once it is back.
+(retries.py). Only one chunk at a time tries a silent candidate again, and the others follow once it is back. The same
+goes for a candidate that had no space.
 
 The owner encodes the missing replica. If the owner is offline, a holder copies its own replica unchanged to the next
 node in that replica's order. That restores the number of copies, though not all three encodings until the owner
@@ -28,12 +29,12 @@ from node.overlay.replica_protocol.host_messages import DepositRefused, RepairSt
 from node.overlay.replica_protocol.limits import ReplicateLimits
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.custody import TABLE, Custody
-from node.overlay.replicas.custody_index import read_fields
+from node.overlay.replicas.custody_index import is_short, read_fields
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import valid_receipts
 from node.overlay.replicas.refusals import Refusals
 from node.overlay.replicas.register import PlacementRegistry
-from node.overlay.replicas.retries import NEVER, RetrySchedule
+from node.overlay.replicas.retries import NEVER, RetrySchedule, SpaceRetries
 from node.overlay.rows import RowAccess, RowKey
 
 JobKey: TypeAlias = tuple[Digest, int]
@@ -164,6 +165,7 @@ class PlacementJobs:
         self._full: dict[tuple[NodeId, NodeId], int] = {}
         """The smallest replica for which each candidate had no space in this epoch, by candidate and owner."""
         self._retries = RetrySchedule[Digest](limits)
+        self._space_retries = SpaceRetries(limits, self._may_need)
         self._has_overflowed = False
         """Whether some failed chunks are not in `_retries`. They follow when one of the others succeeds."""
         self._retry_all_at = NEVER
@@ -173,6 +175,14 @@ class PlacementJobs:
         self.slot = slot
         self._full.clear()
         self._retries.new_epoch()
+        self._space_retries = SpaceRetries(self._limits, self._may_need)
+
+    def _may_need(self, node: NodeId, chunk: Digest) -> bool:
+        """Return whether a node's space could still help a chunk. Another owner's may be being handed over."""
+        custody = self._custodies.peek(chunk)
+        if custody is None or node in custody.ring:
+            return False
+        return not custody.owned or is_short(custody, self._register.copies_sought(self._me))
 
     def begin(self, now: Millis, chunk: Digest, j: int, old: NodeId | None) -> list[Action]:
         """Start looking for a holder, unless a job for this replica is already running or queued."""
@@ -226,7 +236,8 @@ class PlacementJobs:
 
     def deadline(self) -> Millis:
         """Return when the next job runs out of time or the next retry is due; NEVER without either."""
-        return min([self._retry_all_at, self._retries.deadline(), *(job.deadline for job in self._jobs.values())])
+        retries = self._retry_all_at, self._retries.deadline(), self._space_retries.deadline()
+        return min([*retries, *(job.deadline for job in self._jobs.values())])
 
     def chunks(self) -> set[Digest]:
         """Return the chunks that have a running job."""
@@ -245,6 +256,9 @@ class PlacementJobs:
     def take_retries(self, now: Millis) -> tuple[list[Digest], bool]:
         """Return the chunks whose retry is due, and whether those that are not in memory should be tried too."""
         chunks = self._retries.take_due(now)
+        for node, chunk in self._space_retries.take_due(now):
+            self._full.pop((node, self._custodies[chunk].deposit.owner), None)
+            chunks.append(chunk)
         if is_all := now >= self._retry_all_at:
             self._retry_all_at = NEVER
             chunks += self.take_unplaced()
@@ -322,6 +336,9 @@ class PlacementJobs:
             actions.append(Noted(Unplaced(chunk, j)))
             if chunk in self._custodies.watched:
                 self._unplaced[chunk] = None
+            for node in job.refused:
+                if (node, deposit.owner) in self._full:
+                    self._space_retries.add(now, node, chunk, deposit.size)
             if job.retry:
                 self._has_overflowed |= not self._retries.add(now, chunk)
             if chunk in self._declined and not self.under_way(chunk):
@@ -558,8 +575,9 @@ class PlacementJobs:
             self.cancel((chunk, j))
         self._retries.forget(chunk)
 
-    def finish(self, now: Millis, key: JobKey) -> list[Action]:
+    def finish(self, now: Millis, key: JobKey, holder: NodeId) -> list[Action]:
         """Complete a placement whose storage node has signed a receipt for the replica."""
+        self._space_retries.on_stored(now, holder, key[0])
         if self._has_overflowed and key[0] in self._retries:
             self.on_candidate(now)
         self._retries.forget(key[0])  # the caller repeats the search for the chunk's other replicas

@@ -78,6 +78,10 @@ class Club(World):
     def record(self, count):
         return [self.place(OWNER, b"chunk %d" % number, number) for number in range(count)]
 
+    def set_room(self, node, room):
+        """Change a member's free disk space, but not the offer that it advertises."""
+        self.sites[node].machine._taking._has_room = lambda size: size < room
+
     def delete(self, chunks):
         for chunk in chunks:
             del self.sites[OWNER].own[chunk]
@@ -314,14 +318,73 @@ def test_leaving_waits_only_for_the_announcement_and_the_proofs(seed):
     assert club.seconds_until(lambda: not club.sites[HOLDER].disk) <= 90 * 60
 
 
-def test_leaving_node_asks_a_full_member_once_in_an_epoch():
-    club, _ = replicated_club(5, 12)
-    for site in club.sites.values():
-        site.machine._taking._has_room = lambda _size: False
+@pytest.mark.parametrize("full_s", [30, 700, 4000])
+@pytest.mark.parametrize("size", [2, 4])
+def test_refused_replicas_follow_within_minutes_of_the_disk_being_freed(size, full_s):
+    club = Club(size)
+    club.set_room(HOLDER, 0)
+    chunks = club.record(40)
+    club.wait(full_s)
+    assert not club.sites[HOLDER].disk
+    club.set_room(HOLDER, 1000)
+    assert club.seconds_until(lambda: counted(club, chunks) == {size - 1}) <= 300
+
+
+def test_member_that_stays_full_does_not_hide_one_that_was_freed():
+    club = Club(3)
+    club.set_room(node_id(2), 0)
+    club.place(OWNER, b"tiny")
+    club.wait(30)
+    club.set_room(HOLDER, 0)
+    chunks = club.record(6)
+    club.wait(30)
+    club.set_room(HOLDER, 1000)
+    assert club.seconds_until(lambda: counted(club, chunks) == {1}) <= 300
+
+
+def test_chunk_that_fits_does_not_wait_behind_one_that_does_not():
+    club = Club(2)
+    club.set_room(HOLDER, 0)
+    large = club.place(OWNER, bytes(2000))
+    small = club.record(3)
+    club.wait(30)
+    club.set_room(HOLDER, 1000)
+    assert club.seconds_until(lambda: counted(club, small) == {1}) <= 300
+    assert counted(club, [large]) == {0}
+
+
+def test_deleted_chunks_do_not_delay_the_question_to_a_full_member():
+    club = Club(2)
+    club.set_room(HOLDER, 0)
+    *deleted, kept = club.record(8)
+    club.wait(30)
+    club.delete(deleted)
+    club.set_room(HOLDER, 1000)
+    assert club.seconds_until(lambda: counted(club, [kept]) == {1}) <= 300
+
+
+def test_member_that_stays_full_gets_one_offer_every_four_minutes():
+    club = Club(2)
+    club.set_room(HOLDER, 0)
+    club.record(40)
+    club.wait(60)
+    club.sent.clear()
+    club.wait(40 * 60)
+    assert club.count(frames.ReplicaOffer, HOLDER) == 10
+
+
+def test_leaving_node_asks_full_members_rarely_and_notices_free_space():
+    club, chunks = replicated_club(5, 12)
+    for node in club.sites:
+        club.set_room(node, 0)
     club.sent.clear()
     club.leave(HOLDER)
     club.wait(1800)
-    assert sum(club.count(frames.ReplicaOffer, node) for node in club.sites) == len(club.sites[HOLDER].disk) > 0
+    offers = sum(club.count(frames.ReplicaOffer, node) for node in club.sites)
+    assert 0 < offers <= len(club.sites[HOLDER].disk) + 3 * 1800 // 240
+    for node in club.sites:
+        club.set_room(node, 1000)
+    assert club.seconds_until(lambda: all(len(club.holders(chunk).keys() - {HOLDER}) == 3 for chunk in chunks)) <= 300
 
 
 def test_leaving_node_names_the_holder_that_does_not_answer():
