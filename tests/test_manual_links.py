@@ -41,7 +41,7 @@ from tools.manual import backend
 from tools.manual.build import OUTPUT, ROOT, build_manual
 
 SECTIONS = sorted({*COMMANDS.values(), *PAGES.values(), *FINDINGS.values()})
-VERDICTS = {"excluded", "leaving", "locked", "unattended", "unchecked", "uncopied"}
+VERDICTS = {"excluded", "full", "leaving", "locked", "unattended", "unchecked", "uncopied"}
 """The codes of the problems that the home page shows without a finding."""
 
 

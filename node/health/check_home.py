@@ -35,7 +35,7 @@ from node.sessions.id_prefix import name_sessions
 from node.sessions.index.catalog_rows import DEVICES_SPLIT, LATE_HOLD
 from node.sessions.keys.key_restore_test import key_test_advice, load_key_test
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
-from node.sessions.protection import KnownBackups, are_keys_backed_up
+from node.sessions.protection import KnownBackups, are_keys_backed_up, without_second_copy
 from node.sessions.read_home import describe_store_error, open_for_reading
 from node.sessions.received.rows import RECEIVED
 from node.sessions.records import HOLDS, newest, sessions_in
@@ -280,8 +280,8 @@ def check_backup(home: Home) -> Iterator[Finding]:
     if totals["unconfirmed"]:
         sessions = format_count(totals["unconfirmed"], "session")
         yield Finding("backup.unconfirmed", f"it is not known whether the last backup holds {sessions}: run {command}")
-    if totals["overdue"]:
-        sessions = format_count(totals["unprotected"], "session is", "sessions are")
+    if totals["overdue"] and (uncopied := without_second_copy(totals)):
+        sessions = format_count(uncopied, "session is", "sessions are")
         advice = "; ".join([f"back up to another disk with {command}", *_left_out(home)])
         where = "neither fully replicated nor backed up" if home.network.exists() else "only on this disk"
         yield Finding("sessions.unprotected", f"{sessions} {where}: {advice}")

@@ -174,9 +174,16 @@ def decide_verdict(
     hindrance = _hindrance(home, findings, daemon, words) if volunteers else None
     if verdict := hindrance or _stall(findings, daemon, words) or problem:
         return verdict
-    if daemon is None or not volunteers or totals["replicated"] or totals["backed_up"]:
+    if daemon is not None and daemon.get("excluded") and not daemon.get("leaving"):
+        sentence = words.gettext("The voters have excluded this node from storage.")
+        return NodeVerdict("problem", "excluded", sentence, words.gettext("Ask them to end the exclusion."), "/network")
+    if daemon is None or not volunteers or _count_copied(totals):
         return _on_recordings(home, totals, daemon, words)
     return _on_storage(home, daemon, words)
+
+
+def _count_copied(totals: ProtectionTotals) -> int:
+    return totals["replicated"] + totals["backed_up"] + totals.get("partly_replicated", 0)
 
 
 def _hindrance(home: Home, findings: list[Finding], daemon: DaemonStatus | None, words: Language) -> NodeVerdict | None:
@@ -226,18 +233,30 @@ def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], word
         sentence = words.gettext("Backups and checks cannot run, because your keys are locked.")
         remedy = words.gettext("Open Lucid, and enter your passphrase.")
         return NodeVerdict("problem", "locked", sentence, remedy, details=locked)
-    if not (count := without_second_copy(totals)):
+    if count := without_second_copy(totals):
+        sentence = words.ngettext(
+            "{count} recording has no second copy yet.", "{count} recordings have no second copy yet.", count
+        )
+    elif count := totals["unconfirmed"]:
+        sentence = words.ngettext(
+            "It is not known whether {count} recording is in your last backup.",
+            "It is not known whether {count} recordings are in your last backup.",
+            count,
+        )
+    else:
         return _reporting(grave[0], words) if grave else None
-    sentence = words.ngettext(
-        "{count} recording has no second copy yet.", "{count} recordings have no second copy yet.", count
-    )
+    config, has_network = home.config(), os.path.exists(home.network)
     if cause := next((finding for finding in grave if finding.code.startswith("backup.")), None):
         advice = _reporting(cause, words)
         disk = f"{cause.destination}: " if cause.destination else ""
         remedy = f"{disk}{advice.sentence} {advice.remedy}"
-    elif home.config().backup_to:
+    elif config.backup_to and has_network and not config.backup_chunks:
+        remedy = words.gettext("Keep Lucid running and connected, or include the recordings in your backups.")
+    elif config.backup_to:
         remedy = _until_next_backup(home, words)
-    elif os.path.exists(home.network):
+    elif not without_second_copy(totals):
+        remedy = words.gettext("Back up again.")
+    elif has_network:
         remedy = words.gettext("Keep Lucid running and connected, or set up backups.")
     else:
         remedy = words.gettext("Set up backups: whatever is only on this computer is lost with it.")
@@ -273,12 +292,22 @@ def _reporting(finding: Finding, words: Language) -> NodeVerdict:
 
 def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | None, words: Language) -> NodeVerdict:
     """Return the verdict of an owner all of whose recordings have a second copy."""
-    count, config = totals["replicated"] + totals["backed_up"], home.config()
+    count, config = _count_copied(totals), home.config()
     copies = [receipt.destination for receipt in KnownBackups.load(home.backups).receipts if receipt.is_protection]
-    if not count and not (config.backup_to and copies):
+    if not count and not copies:
         return NodeVerdict("idle", "empty", words.gettext("Nothing is backed up yet."), page="/backups")
+    if not count and not config.backup_to:
+        sentence = words.gettext("You have no recordings, and automatic backups are off.")
+        return NodeVerdict("idle", "empty", sentence, page="/backups")
     if neglect := _neglect(home, daemon, words):
         return neglect
+    if waiting := totals.get("partly_replicated"):
+        sentence = words.ngettext(
+            "Every recording has a second copy, and {count} is waiting for further copies.",
+            "Every recording has a second copy, and {count} are waiting for further copies.",
+            waiting,
+        )
+        return NodeVerdict("idle", "replicating", sentence, words.gettext("Keep Lucid running."), "/network")
     if not count:
         sentence = words.gettext("Backups are on.")
     elif totals["replicated"] or config.store_chunks_to or any(copy.is_bucket for copy in copies):
@@ -317,9 +346,6 @@ def _on_storage(home: Home, daemon: DaemonStatus, words: Language) -> NodeVerdic
     """Return the verdict of a running volunteer's node that has no known problem."""
     if daemon.get("leaving"):
         return _on_leaving(home, daemon, words)
-    if daemon.get("excluded"):
-        sentence = words.gettext("The voters have excluded this node from storage.")
-        return NodeVerdict("problem", "excluded", sentence, words.gettext("Ask them to end the exclusion."), "/network")
     if neglect := _neglect(home, daemon, words):
         return neglect
     age = words.length(max(1000, _check_age(home) or 0))
@@ -331,6 +357,9 @@ def _on_storage(home: Home, daemon: DaemonStatus, words: Language) -> NodeVerdic
             size=words.size(daemon["replica_bytes"]),
             age=age,
         )
+    elif daemon.get("replica_room") == 0:
+        sentence = words.gettext("The replica disk has no space for other members' recordings.")
+        return NodeVerdict("problem", "full", sentence, words.gettext("Free some space on it."), "/network")
     else:
         sentence = words.gettext("Healthy: ready to store for other members, last checked {age} ago.", age=age)
     return NodeVerdict("good", "healthy", sentence)
@@ -340,16 +369,13 @@ def _neglect(home: Home, daemon: DaemonStatus | None, words: Language) -> NodeVe
     """Return why a problem could go unnoticed: nothing has checked lately, or nothing will after a reboot."""
     if _check_age(home) is None:
         last = load_upkeep(home)["jobs"].get(HEALTH.name)
-        if is_hosted(home) and not (last and last["problem"]):
-            return NodeVerdict(
-                "idle", "checking", words.gettext("This computer's health check is due in a few minutes.")
-            )
-        return NodeVerdict(
-            "problem",
-            "unchecked",
-            words.gettext("Lucid has not checked this computer lately."),
-            words.gettext("Start Lucid, and keep it running."),
-        )
+        sentence = words.gettext("Lucid has not checked this computer lately.")
+        if not is_hosted(home):
+            return NodeVerdict("problem", "unchecked", sentence, words.gettext("Start Lucid, and keep it running."))
+        if last and last["problem"]:
+            remedy = words.gettext("The health check fails: remove the cause that the details name.")
+            return NodeVerdict("problem", "unchecked", sentence, remedy, details=last["problem"])
+        return NodeVerdict("idle", "checking", words.gettext("This computer's health check is due in a few minutes."))
     if data_directory.is_supervised() or (daemon and daemon.get("supervised")) or _starts_by_itself(home):
         return None
     return NodeVerdict(

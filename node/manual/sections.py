@@ -258,7 +258,7 @@ FINDINGS: Final = _by_name(
         "reference/voters.md#upgrade-an-existing-network": "finality.founder",
         "reference/voters.md#late-missed-and-competing-upgrades": "upgrade",
         "reference/voters.md#vote-on-proposals": "proposal",
-        "reference/volunteer.md#the-disk-budget": "quota.promised",
+        "reference/volunteer.md#the-disk-budget": "quota.promised, full",
         "reference/volunteer.md#limit-or-refuse-an-owner": "replicas.refused",
         "reference/volunteer.md#the-shared-allowance": "replicas.unrepaired",
         "reference/volunteer.md#when-the-disk-fails": "replicas.disk",

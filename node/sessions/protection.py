@@ -5,10 +5,12 @@ records and all its chunks. The answer comes from the store and the backup recei
 """
 
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
+from itertools import islice
 from pathlib import Path
-from typing import Annotated, Final, Literal, NotRequired, TypedDict
+from typing import Annotated, Final, Literal, NotRequired, TypedDict, cast
 
 from consensus.ids import Millis
 from node.backup_destinations.outcomes import has_old_passphrase
@@ -20,7 +22,7 @@ from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import all_summary_rows, newest, sessions_in
 from node.sessions.replicas.placement import DOSSIERS, STANDING, stored_replication
-from node.sessions.replicas.replication_status import TOTALS, read_standing, read_totals
+from node.sessions.replicas.replication_status import TOTALS, has_one_copy, read_standing, read_totals
 from node.store.reading import Reader
 from node.text.console import format_local_time
 from node.wallet.vault import needs_passphrase
@@ -57,6 +59,8 @@ class ProtectionTotals(TypedDict):
     unprotected: int
     overdue: bool
     """Whether an unprotected session is closed and is not just waiting for the next backup."""
+    partly_replicated: NotRequired[int]
+    """The unprotected sessions that the network could restore, but from too few copies. Absent if there are none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,25 +106,44 @@ class KnownBackups:
             settled = totals["replicated"] + reader.count(DELETIONS)
             totals["unprotected"] = max(0, reader.count("sessions") - settled)
             totals["overdue"] = reader.count("manifests") > settled
-            return totals
+            return _with_partly_replicated(totals, reader, islice(_unreplicated(reader), totals["unprotected"]))
         deleted = sessions_in(reader, DELETIONS)
         replicated = _replicated_sessions(reader)
         backed_up = frozenset[bytes]().union(*(receipt.complete for receipt in self._on_other_disks))
         expected = max([now - GRACE_MS, *(receipt.made for receipt in self._on_other_disks if receipt.with_recordings)])
+        unprotected = list[tuple[int, bytes]]()
         for started, session, value in all_summary_rows(reader):
             if session in deleted:
                 continue
             level = self._level(started, session in replicated, session in backed_up)
             totals[level] += 1
+            if level == "unprotected":
+                unprotected.append((started, session))
             if level == "unprotected" and started < expected and not totals["overdue"]:
                 summary = summaries.read_row((started, session), value)
                 totals["overdue"] = summary is not None and (summary.ended or now) < expected
-        return totals
+        return _with_partly_replicated(totals, reader, unprotected)
+
+
+def _unreplicated(reader: Reader) -> Iterator[tuple[int, bytes]]:
+    """Yield the start and ID of the sessions that are neither replicated nor deleted. Most are among the newest."""
+    for key, _ in reader.scan(summaries.TABLE, reverse=True):
+        is_replicated = read_standing(reader.get(STANDING, ("session", *key))).sessions_replicated
+        if not is_replicated and reader.get(DELETIONS, key[1:]) is None:
+            yield cast(tuple[int, bytes], key)
+
+
+def _with_partly_replicated(
+    totals: ProtectionTotals, reader: Reader, unprotected: Iterable[tuple[int, bytes]]
+) -> ProtectionTotals:
+    if reader.count(DOSSIERS) and (count := sum(has_one_copy(reader, *key) for key in unprotected)):
+        totals["partly_replicated"] = count
+    return totals
 
 
 def without_second_copy(totals: ProtectionTotals) -> int:
-    """Count the sessions that are not known to survive the loss of this disk."""
-    return totals["unprotected"] + totals["unconfirmed"]
+    """Count the sessions that would be lost with this disk, wholly or in part."""
+    return totals["unprotected"] - totals.get("partly_replicated", 0)
 
 
 def are_keys_backed_up(state: Path, vault: Path) -> bool:

@@ -11,6 +11,7 @@ import pytest
 
 from consensus.encoding import encode
 from consensus.ids import Digest, Millis, SessionId
+from consensus.records import pack
 from node.backup_destinations.outcomes import BackupAccount, save_backup_status
 from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.registry import load_receipts, remove_receipt, save_receipt, withdraw_sessions
@@ -21,11 +22,12 @@ from node.health.monitor import check_once
 from node.health.report_data import collect_report_data
 from node.home.data_directory import Home
 from node.home.disks import is_same_disk
+from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.protection import GRACE_MS, LEVELS, KnownBackups, describe_totals
+from node.sessions.protection import GRACE_MS, LEVELS, KnownBackups, describe_totals, without_second_copy
 from node.sessions.read_home import open_for_reading
-from node.sessions.replicas.placement import DOSSIERS, STANDING
-from node.sessions.replicas.replication_status import TOTALS, ReplicationTally, standing_rows
+from node.sessions.replicas.placement import DOSSIERS, STANDING, WANTED, Placement
+from node.sessions.replicas.replication_status import TOTALS, ReplicationTally, standing_of, standing_rows
 from node.sessions.summaries import Summary
 from node.store import Put
 from pipeline.clock import wall_ms
@@ -103,6 +105,37 @@ def test_totals_count_each_local_session_once(home: Path) -> None:
     with open_for_reading(Home(home).records) as reader:
         assert backups.totals(reader, Millis(GRACE_MS)) == {**expected, "unconfirmed": 0, "overdue": False}
         assert backups.totals(reader, Millis(2 * GRACE_MS))["overdue"]
+
+
+def partly_replicated_rows(rng: random.Random, started: Millis, wanted: int) -> tuple[list[Put], list[int]]:
+    """Return the rows of a closed session, and the copies of each chunk and, last, of its metadata archive."""
+    session = SessionId(rng.randbytes(32))
+    *chunks, dossier = files = [Digest(rng.randbytes(32)) for _ in range(rng.randint(2, 4))]
+    copies = {file: rng.choice([0, 1, wanted - 1, wanted - 1, wanted, wanted]) for file in files}
+    summary = Summary(session, started, True, tuple(chunks), started, root=Digest(bytes(32)))
+    standing = standing_of(summary, dossier, copies.__getitem__, wanted)
+    rows = [summary.row(), Put("sessions", (session,), b""), Put("manifests", (session,), b"")]
+    rows += [Put(DOSSIERS, (session,), pack(Placement(session, 0, dossier, 1, 0, dossier, (dossier,) * 3)))]
+    for file, count in copies.items():
+        holders = [[b"", b"", is_live] for is_live in [True] * count + [False]]
+        rows += [Put(CUSTODIES, ("at", file), encode([1, b"", b"", True, None, holders, []]))]
+    return rows + standing_rows(started, session, standing), [*copies.values()]
+
+
+@pytest.mark.parametrize("has_backup", [False, True])
+@pytest.mark.parametrize("wanted", [2, 4])
+def test_session_lacks_a_second_copy_only_if_a_part_has_none(home: Path, wanted: int, has_backup: bool) -> None:
+    rng = random.Random(wanted)
+    sessions = [partly_replicated_rows(rng, Millis(started), wanted) for started in range(1, 200)]
+    least = Counter(min(copies) for _, copies in sessions)
+    totals = Put(STANDING, TOTALS, encode(ReplicationTally(len(sessions), least[wanted])))
+    commit(Home(home), [totals, Put(STANDING, WANTED, encode([wanted, True]))])
+    commit(Home(home), [row for rows, _ in sessions for row in rows])
+    backups = KnownBackups([BackupReceipt("a", Millis(0))] * has_backup, 0)
+    with open_for_reading(Home(home).records) as reader:
+        counted = backups.totals(reader, Millis(0))
+    assert (counted["replicated"], counted["unprotected"]) == (least[wanted], len(sessions) - least[wanted])
+    assert 0 < without_second_copy(counted) == least[0] < counted["unprotected"]
 
 
 def test_damaged_receipt_counts_as_absent(tmp_path: Path) -> None:

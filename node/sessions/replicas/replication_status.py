@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from consensus.encoding import encode
+from consensus.flat_records import unpack_flat
 from consensus.ids import Digest, Millis, SessionId
 from consensus.records import unpack
 from consensus.replicas.placement import REPLICAS
@@ -115,6 +116,28 @@ def read_totals(reader: RowSource) -> ReplicationSummary:
         owed_since += [summary.started] if new.replicas_owed else []
     stored = (int(key[1]) for key, _ in reader.scan(STANDING, ("owed",)) if key[2] not in recounted)
     return totals.to_json(min([*owed_since, *islice(stored, 1)], default=0), wanted)
+
+
+def has_one_copy(reader: RowSource, started: int, session: bytes) -> bool:
+    """Return whether storage nodes hold at least one copy of every chunk of a session and of its metadata archive."""
+
+    def is_held(file: Digest) -> bool:
+        row = reader.get(CUSTODIES, ("at", file))
+        return row is not None and live_holders(row) > 0
+
+    filed = reader.get(DOSSIERS, (session,))
+    if filed is None or not is_held(unpack_flat(Placement, filed).chunk):
+        return False
+    # When a member joins, every session lacks one copy of each chunk. The counts show that without a row per chunk.
+    standing, wanted = (
+        read_standing(reader.get(STANDING, ("session", started, session))),
+        read_copies_wanted(reader.get),
+    )
+    most_owed = standing.replicas_owed - standing.chunks_owed + 1
+    if standing.sessions and not standing.unsettled and wanted.is_counted and most_owed < wanted.copies:
+        return True
+    summary = summaries.read_row((started, session), reader.get(summaries.TABLE, (started, session)) or b"")
+    return summary is not None and summary.complete is not None and all(map(is_held, summary.files))
 
 
 def _changed(reader: RowSource, counted: int) -> Iterator[summaries.Summary]:

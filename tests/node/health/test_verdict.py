@@ -12,12 +12,14 @@ from node.alerts.advice import advice_for
 from node.alerts.findings import Finding
 from node.alerts.state import HealthState, store_health_state
 from node.backup_destinations.cache import mark_old_passphrase
+from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.registry import load_receipts, save_receipt
 from node.cli import main
 from node.exits import UnavailableError
 from node.files.failures import clear_failure, report_failure
 from node.health.check_home import check_restore_test
 from node.health.status import status_of
+from node.health.upkeep import HEALTH
 from node.health.verdict import STALE_MS, decide_verdict
 from node.jobs.locked_keys import LOCKED_KEYS, note_locked_keys
 from node.sessions.protection import ProtectionTotals
@@ -251,3 +253,62 @@ def test_a_missed_upgrade_and_a_stall_follow_any_headline(volunteer: Machine, mo
     assert sentence == advice_for("disk.failing").sentence
     assert stall.startswith("PROBLEM    nothing has become final since")
     assert upgrade.endswith("`lucid-node network update`")
+
+
+@pytest.mark.parametrize(
+    ("counts", "level", "sentence"),
+    [
+        ({"unprotected": 53, "partly_replicated": 53}, "idle", "Every recording has a second copy, and 53 are waiting"),
+        ({"unprotected": 53, "partly_replicated": 52}, "problem", "1 recording has no second copy yet."),
+        ({"unprotected": 2, "unconfirmed": 3}, "problem", "2 recordings have no second copy yet."),
+        ({"unconfirmed": 3}, "problem", "It is not known whether 3 recordings are in your last backup."),
+        ({"replicated": 53}, "good", "Your 53 recordings are safe."),
+    ],
+)
+def test_no_second_copy_means_none(volunteer: Machine, counts: dict[str, int], level: str, sentence: str) -> None:
+    checked(volunteer)
+    verdict = decide_verdict(volunteer.home, NO_SESSIONS | counts, [], DAEMON_STATUS | {"supervised": True})
+    assert (verdict.level, verdict.sentence[: len(sentence)]) == (level, sentence)
+
+
+def test_copies_that_stay_too_few_are_a_problem(volunteer: Machine) -> None:
+    totals = NO_SESSIONS | {"unprotected": 1, "partly_replicated": 1}
+    assert decide_verdict(volunteer.home, totals, [Finding("replicas.owed", "")], DAEMON_STATUS).code == "replicas.owed"
+
+
+def test_a_backup_without_recordings_is_not_offered_as_the_remedy(volunteer: Machine, disk: Path) -> None:
+    volunteer.home.write_settings({"backup_to": str(disk), "backup_chunks": False})
+    remedy = decide_verdict(volunteer.home, NO_SESSIONS | {"unprotected": 1}, [], DAEMON_STATUS).remedy
+    assert remedy == "Keep Lucid running and connected, or include the recordings in your backups."
+
+
+def test_an_excluded_owner_is_not_called_safe(volunteer: Machine) -> None:
+    checked(volunteer)
+    daemon = DAEMON_STATUS | {"supervised": True, "excluded": True}
+    assert decide_verdict(volunteer.home, NO_SESSIONS | {"replicated": 3}, [], daemon).code == "excluded"
+
+
+def test_a_full_disk_is_not_ready_to_store(volunteer: Machine) -> None:
+    checked(volunteer)
+    daemons = [DAEMON_STATUS | {"supervised": True, "replica_room": room} for room in (0, 10**9)]
+    assert [decide_verdict(volunteer.home, NO_SESSIONS, [], daemon).code for daemon in daemons] == ["full", "healthy"]
+
+
+def test_a_running_lucid_is_not_asked_to_start(volunteer: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    failing = {"jobs": {HEALTH.name: {"problem": "the store cannot be read"}}}
+    monkeypatch.setattr("node.health.verdict.load_upkeep", lambda _home: failing)
+    with closing(HostLock(volunteer.home, UpkeepHost.LOGIN)) as host:
+        assert host.claim()
+        verdict = decide_verdict(volunteer.home, NO_SESSIONS, [], DAEMON_STATUS)
+    assert (verdict.code, "Start" in verdict.remedy, verdict.details) == (
+        "unchecked",
+        False,
+        "the store cannot be read",
+    )
+
+
+def test_a_manual_backup_of_the_keys_is_not_denied(machine: Machine) -> None:
+    machine.run("init")
+    save_receipt(machine.home.backups, BackupReceipt("/mnt/red", wall_ms()))
+    sentence = decide_verdict(machine.home, NO_SESSIONS, [], None).sentence
+    assert sentence == "You have no recordings, and automatic backups are off."
