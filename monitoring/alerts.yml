@@ -308,6 +308,24 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: a witness keeps denying this node's work"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: NoCredit
+        expr: max without (code) (lucid_finding{code=~"credit[.]none"}) > 0
+        for: 60m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the node stores replicas without earning credit"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: CreditWaits
+        expr: max without (code) (lucid_finding{code=~"credit[.]waiting"}) > 0
+        for: 360m
+        keep_firing_for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.node }}: the node's storage earns no credit yet"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ReplicasUncredited
         expr: max without (code) (lucid_finding{code=~"replicas[.]uncredited"}) > 0
         for: 0m

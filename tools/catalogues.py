@@ -9,7 +9,7 @@ from babel.messages.extract import DEFAULT_KEYWORDS, extract_from_file
 from babel.messages.pofile import read_po, write_po
 
 from node.alerts.advice import ADVICE, PAGE_LINKS, UNKNOWN
-from node.health import network_summary, verdict
+from node.health import credit, network_summary, verdict
 from node.jobs import options
 from node.proofs.excerpt_plan import LIMIT_TEXTS
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
@@ -17,7 +17,7 @@ from node.web.rendering import HERE
 from pipeline.proofs.rights import Right
 
 KEYWORDS = {**DEFAULT_KEYWORDS, "translatable": None}
-OUTSIDE_WEB = (Path(options.__file__), Path(verdict.__file__), Path(network_summary.__file__))
+OUTSIDE_WEB = tuple(Path(str(module.__file__)) for module in (options, verdict, network_summary, credit))
 
 
 def extract() -> Catalog:

@@ -28,6 +28,7 @@ class RewardPage(TypedDict):
     rewards: list[MintedReward]
     next: Annotated[int | None, "The value of `first` for the next page; null on the last page."]
     height: Annotated[int, "The height of the head block."]
+    final_block: NotRequired[Annotated[int, "The last final block. Later rewards can still be undone."]]
     begins: Annotated[int, "The first block from which all rewards are known."]
     now: Time
 

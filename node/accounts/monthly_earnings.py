@@ -15,6 +15,8 @@ class MonthTotals(calls.HoldingRow):
     closed: bool
     slots: int
     earned_lucid: int
+    not_final_lucid: int
+    """The part of `earned_lucid` that a change of branch can still undo."""
 
 
 def fetch_rewards(
@@ -34,28 +36,37 @@ def fetch_rewards(
         first = page["next"]
 
 
+def final_block(page: calls.RewardPage) -> int:
+    """Return the last block whose rewards cannot be undone. A daemon of 0.7.0 does not say, so none is marked."""
+    return page.get("final_block", page["height"])
+
+
 def monthly_totals(
-    home: Home, rewards: Sequence[calls.MintedReward], now: int, until: int | None = None
+    home: Home, rewards: Sequence[calls.MintedReward], page: calls.RewardPage, until: int | None = None
 ) -> list[MonthTotals]:
     """Return the earnings and closing balance of each month with rewards, and of the last one before `until`."""
+    now = page["now"]
     last = now if until is None else min(now, until - 1)
     named = sorted({month_of(reward["time"]) for reward in rewards} | {month_of(last)})
     ends = [min(_end_ms(month), now, until or now) for month in named]
     holdings = ask(home.path, calls.HOLDINGS, calls.HoldingsArguments(times=ends))["holdings"]
     return [
-        _row(
-            month,
-            [reward for reward in rewards if month_of(reward["time"]) == month],
-            held,
-            is_closed=_end_ms(month) < now,
-        )
+        _row(month, [reward for reward in rewards if month_of(reward["time"]) == month], held, page)
         for month, held in zip(named, holdings, strict=True)
     ]
 
 
-def _row(month: str, rewards: Sequence[calls.MintedReward], held: calls.HoldingRow, *, is_closed: bool) -> MonthTotals:
-    earned = sum(reward["lucid"] for reward in rewards)
-    return {"month": month, "closed": is_closed, "slots": len(rewards), "earned_lucid": earned, **held}
+def _row(
+    month: str, rewards: Sequence[calls.MintedReward], held: calls.HoldingRow, page: calls.RewardPage
+) -> MonthTotals:
+    return {
+        "month": month,
+        "closed": _end_ms(month) < page["now"],
+        "slots": len(rewards),
+        "earned_lucid": sum(reward["lucid"] for reward in rewards),
+        "not_final_lucid": sum(reward["lucid"] for reward in rewards if reward["block"] > final_block(page)),
+        **held,
+    }
 
 
 def month_of(ms: int) -> str:

@@ -72,13 +72,20 @@ class RewardsApi:
         if first < 0:
             raise UsageError("the argument first must be a block number")
         begins = await self._bisect(height, self._has_block)
-        known_from = self._known_from(begins)
+        page = calls.RewardPage(
+            rewards=[],
+            next=None,
+            height=height,
+            final_block=self._chain.final_number,
+            begins=self._known_from(begins),
+            now=now,
+        )
         if first < begins and self._archived("begins") is not None:
             kept = [row async for row in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
             kept = [(key, row) for key, row in kept if int(key[1]) < begins]  # others have been fetched again
             following = begins if len(kept) < KEPT_MAX else int(kept[-1][0][1]) + 1
             rewards = [_reward_from_record(key, row) for key, row in kept]
-            return {"rewards": rewards, "next": following, "height": height, "begins": known_from, "now": now}
+            return {**page, "rewards": rewards, "next": following}
         first = max(first, begins)
         last = min(height, first + PAGE_BLOCKS - 1)
         try:
@@ -87,13 +94,7 @@ class RewardsApi:
             if await self._bisect(height, self._has_block) <= begins:
                 raise
             return await self._rewards(request)  # the blocks have just been pruned, and are in the archive
-        return {
-            "rewards": rewards,
-            "next": last + 1 if last < height else None,
-            "height": height,
-            "begins": known_from,
-            "now": now,
-        }
+        return {**page, "rewards": rewards, "next": last + 1 if last < height else None}
 
     async def _read_rewards(self, first: int, last: int) -> list[calls.MintedReward]:
         """Return the rewards in a range of stored blocks."""

@@ -29,6 +29,7 @@ PAGE_LINKS: Final[Mapping[str, str]] = {
     "/access": "Open Unattended access",
     "/backups": "Open Backups",
     "/backups/restore": "Finish the restore",
+    "/earnings": "Open Earnings",
     "/governance": "Open Governance",
     "/keys": "Open Keys",
     "/log": "Open the log",
@@ -407,6 +408,14 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "Your monthly traffic limit is nearly used up, so Lucid accepts no replicas.",
             "Raise the limit and restart Lucid, or offer less disk space.",
             "/settings",
+        ),
+        "credit.none": Advice(
+            "You have stored other members' recordings for a day without earning credit.", _FOLLOW_DETAILS, "/earnings"
+        ),
+        "credit.waiting": Advice(
+            "You store other members' recordings, and credit for them has not started yet.",
+            "Keep Lucid running.",
+            "/earnings",
         ),
         "witness.denying": Advice(
             "One member keeps denying work of yours that the others confirm, which can lower your earnings.",

@@ -154,6 +154,10 @@ RULES: Final = (
     ),
     AlertRule("TrafficLimited", Severity.WARNING, "the monthly traffic limit is nearly used up", ("traffic.limited",)),
     AlertRule("WitnessDenies", Severity.WARNING, "a witness keeps denying this node's work", ("witness.denying",)),
+    AlertRule(
+        "NoCredit", Severity.WARNING, "the node stores replicas without earning credit", ("credit.none",), HOUR_MS
+    ),
+    AlertRule("CreditWaits", Severity.INFO, "the node's storage earns no credit yet", ("credit.waiting",), 6 * HOUR_MS),
     AlertRule("ReplicasUncredited", Severity.INFO, "some replicas earn no storage credit", ("replicas.uncredited",)),
     AlertRule(
         "IdentityTwice", Severity.CRITICAL, "another process is running with this node's keys", ("identity.twice",)
@@ -216,6 +220,8 @@ OF_DAEMON: Final = frozenset(
         "ReplicasOwed",
         "TrafficLimited",
         "WitnessDenies",
+        "NoCredit",
+        "CreditWaits",
         "ReplicasUncredited",
         "IdentityTwice",
         "PartFails",

@@ -21,7 +21,8 @@ from node.health.calls import ChainStatus
 from node.health.own_problem import own_problem
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.network_spec.calls import CreditBreakdown, EpochCredit, OwnProblem
+from node.network_spec.calls import CreditBreakdown, EpochCredit, OwnProblem, OwnStorage
+from node.network_spec.storage_exclusion import is_excluded
 from node.overlay.consensus.clocks import Clocks, ClockVerdict
 from node.sessions.calls import ChainStorage
 from node.text.console import format_time
@@ -139,7 +140,9 @@ def account_nodes(participant: ConsensusParticipant) -> dict[str, str]:
     return {address.hex(): node.hex() for address, node in claims if claimants[address] == 1}
 
 
-def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditBreakdown:
+def credit_breakdown(
+    participant: ConsensusParticipant, node: NodeId, *, offers_space: bool | None = None, own: OwnStorage | None = None
+) -> CreditBreakdown:
     """Return the breakdown of a node's credits: work per epoch of the window, cap, votes, missed slots and weight."""
     state, _ = participant.next()
     at = state.checkpoint
@@ -184,7 +187,17 @@ def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditB
         "weight": at.weights.get(entity, 0),
         "weight_of_all": sum(at.weights.values()),
         "expelled_hour": at.expelled.get(entity),
+        "conditions": {
+            "rules": at.rules,
+            "settled_hour": at.epoch - settled_epochs(participant.params),
+            "was_registered": member is not None or node in at.tally.sums or node in at.misses,
+            "has_witnesses": any(other != entity for other in at.registry.entities.values()),
+            "is_excluded": is_excluded(at.roster, node),
+            "offers_space": offers_space,
+        },
     }
+    if own is not None:
+        breakdown["conditions"]["own"] = own
     if member is None and entity not in at.expelled:
         breakdown["first_lead_hour"] = first_lead_epoch(participant.params, state, node)
     return breakdown

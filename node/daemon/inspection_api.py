@@ -229,10 +229,15 @@ class InspectionFeature:
         if self._slots is None or context.chain is None:
             raise UnavailableError("this network has no chain")
         await self._slots.update(context.host.clock.now())
+        return {"node": context.me.hex(), "slots": self._slots.rows(count), "is_current": self.is_current()}
+
+    def is_current(self) -> bool:
+        """Return whether this node follows the chain that the other members see, as far as it can tell."""
+        context = self._context
+        if context.chain is None or (not context.peer.connected and self._members()):
+            return False
         participant = context.chain.participant
-        is_isolated = not context.peer.connected and self._members()
-        is_current = not (is_isolated or participant.is_behind or participant.is_syncing or context.sync_problem())
-        return {"node": context.me.hex(), "slots": self._slots.rows(count), "is_current": is_current}
+        return not (participant.is_behind or participant.is_syncing or context.sync_problem())
 
 
 def _state(link: LinkStatus | None, failure: LinkFailure | None) -> str:

@@ -28,11 +28,12 @@ from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
 from node.net.swarm import Swarm
 from node.net.traffic import TrafficMeter
-from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments, OwnProblem
+from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments, OwnProblem, OwnStorage
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_exclusion import is_excluded
 from node.overlay.feeds.entries import LogName
 from node.overlay.peer import Peer
+from node.overlay.replica_protocol.limits import Shedding
 from node.overlay.wire import format_peer_id
 from node.sessions.calls import (
     ANCHORS,
@@ -188,10 +189,15 @@ class StatusApi:
 
     async def _explain(self, request: Request[ExplainArguments]) -> CreditBreakdown:
         """Return the breakdown of the credits of this node, or of the given one."""
-        if self._daemon.peer.agreement is None:
+        daemon = self._daemon
+        if daemon.peer.agreement is None:
             raise UnavailableError("this network has no chain")
-        node = parse_node(request.args["node"]) if "node" in request.args else self._daemon.me
-        return credit_breakdown(self._daemon.peer.agreement.participant, node)
+        participant = daemon.peer.agreement.participant
+        node = parse_node(request.args["node"]) if "node" in request.args else daemon.me
+        if node == daemon.me:
+            return credit_breakdown(participant, node, offers_space=daemon.capacity > 0, own=_own_storage(daemon))
+        offers = (advert.capacity > 0 for listed, advert in daemon.presence.adverts() if listed == node)
+        return credit_breakdown(participant, node, offers_space=next(offers, None))
 
     async def _metrics(self, home: Home) -> str:
         return format_metrics(await self._collect_status(), load_health_state(home))
@@ -234,6 +240,17 @@ class StatusApi:
         if oldest > first:
             result["begins_block"] = oldest
         return result
+
+
+def _own_storage(daemon: DaemonView) -> OwnStorage:
+    return {
+        "stored_bytes": daemon.peer.replicate.inventory.totals.holding_json()["replica_bytes"],
+        "replica_room": daemon.replicas.available_space(),
+        "is_disk_paused": daemon.replicas.is_paused,
+        "is_traffic_used_up": daemon.traffic.shedding is Shedding.PROOFS,
+        "is_leaving": daemon.offering.is_leaving,
+        "is_current": daemon.inspection.is_current(),
+    }
 
 
 def _traffic(daemon: DaemonView) -> calls.TrafficStatus:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding, describe_unrecommended
+from node.alerts.state import load_health_state
 from node.appliance import firewall
 from node.control.client import (
     PATIENCE_S,
@@ -23,6 +24,7 @@ from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
 from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.health.clock_status import describe_clock, is_clock_suspect
+from node.health.credit import credit_findings
 from node.health.finality import adoption_findings, finality_findings, name_members
 from node.health.growth import growth_findings
 from node.health.isolation import ISOLATED, reaches_no_member, with_dial_errors
@@ -34,6 +36,7 @@ from node.network_spec.membership import read_next_network
 from node.text.console import size
 from node.updates.status import updates
 from node.volunteering.explanations import describe_refusals, describe_stalled_repairs
+from pipeline.clock import wall_ms
 
 
 def run_checks(home: Home, checks: Mapping[str, Check]) -> list[tuple[str, list[Finding]]]:
@@ -121,6 +124,7 @@ def check_daemon(home: Home) -> Iterator[Finding]:
     else:
         yield from status_findings(status, is_isolated=reaches_no_member(home, status))
         yield from adoption_findings(home, status)
+        yield from credit_findings(home, status, load_health_state(home).figures, wall_ms())
         waiting = waiting_list(home, has_daemon=False)["waiting"]
         yield from (finding_of(item) for item in waiting if item["code"].startswith("signers."))
         if notice := restart_notice(status):

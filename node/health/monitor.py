@@ -34,6 +34,7 @@ from node.files.state_file import DamageScan
 from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
 from node.health.calls import ChainStatus
+from node.health.credit import credit_findings, track_credit
 from node.health.finality import adoption_findings, explain_stall, is_stalled
 from node.health.history import Measures, record_sample
 from node.health.isolation import reaches_no_member
@@ -160,6 +161,8 @@ def check_once(home: Home, now: Millis) -> HealthState:
         odd, figures = session_alerts(home, before.figures, now)
         alerts += odd
         figures |= measured
+    if status is not None and status["running"]:
+        figures = track_credit(home, status, figures, now)
     if scan is not None:
         from node.health.lost_files import remember_files  # too slow to import for every check
 
@@ -272,6 +275,7 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
     if (chain := status["chain"]) is not None:
         yield from _chain(home, chain, status["hour"], before, is_isolated=is_isolated)
         yield from check_uncredited(status["replicas_held"], status["replica_bytes_most"])
+        yield from credit_findings(home, status, before, now)
     count = sum(status["failures"].values())
     if count and count != before.get("failures", 0):  # the counts start at 0 with each process
         parts = ", ".join(f"{part} {count}" for part, count in status["failures"].items())

@@ -8,9 +8,10 @@ from node.alerts.rules import HOUR_MS
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.calls import DaemonStatus
+from node.health.credit import CreditCause, has_lapsed, main_cause
 from node.health.finality import is_waiting, name_members
+from node.health.language import ENGLISH, Language
 from node.health.status import NodeStatus, RunningStatus
-from node.health.verdict import ENGLISH, Language
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.network_spec.calls import EXPLAIN, MEMBERS, CreditBreakdown, FinalityStatus, MemberRow
@@ -176,6 +177,13 @@ def _describe_checks(home: Home, status: RunningStatus, work: CreditBreakdown, w
         return ""
     if _is_disk_unusable(status):
         return words.gettext("at risk until the replica disk works again")
+    cause = main_cause(work)
+    if cause is CreditCause.EXPELLED:
+        return words.gettext("ended: this node was expelled")
+    if has_lapsed(work):
+        return words.gettext("paused: this node's registration has lapsed, and is renewed within two weeks on mainnet")
+    if cause is CreditCause.TOO_FEW_HOURS:
+        return words.gettext("too rare to earn credit: run `lucid-node explain`")
     if not work["registered"]:
         return words.gettext("waiting: other members start checking a newcomer's storage within two weeks on mainnet")
     passed = [epoch["hour"] for epoch in work["hours"] if epoch["witnessed"]]

@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Final, Literal, Protocol
+from typing import Final, Literal
 
 from node.alerts import Severity
 from node.alerts.advice import advice_for, worst_first
@@ -21,8 +21,10 @@ from node.exits import CommandError
 from node.files.failures import activity_for, load_failures
 from node.health import check_home
 from node.health.calls import DaemonStatus
+from node.health.credit import credit_findings
 from node.health.finality import adoption_findings, is_stalled
 from node.health.isolation import reaches_no_member
+from node.health.language import ENGLISH, Language
 from node.health.status import NodeStatus
 from node.health.upkeep import HEALTH, JOBS
 from node.health.waiting.calls import WaitingCode
@@ -31,7 +33,6 @@ from node.home import data_directory
 from node.home.data_directory import Home
 from node.sessions.protection import KnownBackups, ProtectionTotals, without_second_copy
 from node.store.damage_reports import CRASH
-from node.text.console import size, span
 from node.upkeep.hosting import is_hosted
 from node.upkeep.state import load_upkeep
 from node.volunteering.owners import owners_on_disk
@@ -43,7 +44,7 @@ _SLOW_START_MS: Final = 2 * HOUR_MS
 """A start that takes longer is stuck. Installing the checkpoint of an old network can take half of this."""
 _CHECKED_EACH_TIME: Final = (
     *("backup.", "drill.", "lease.", "retention.", "sessions.", "store.", "upkeep.", "work.", "replicas.disk"),
-    *("clock.off", "finality.", "identity.", "node.", "peers.", "tor.", "traffic.", "witness."),
+    *("clock.off", "finality.", "identity.", "node.", "peers.", "tor.", "traffic.", "witness.", "credit."),
     *("chain.behind", "chain.stuck", "replicas.refused", "replicas.unrepaired"),
     *WaitingCode,
 )
@@ -54,36 +55,6 @@ _UNCOPIED: Final = frozenset({"sessions.unprotected", "backup.unconfirmed"})
 """The findings that only repeat that recordings have no second copy."""
 _DOUBTS: Final = frozenset({"drill.due", "work.backups"})
 """The findings that show no loss, but leave open whether a restore would work."""
-
-
-class Language(Protocol):
-    """The language of a verdict."""
-
-    def gettext(self, english: str, **values: object) -> str:
-        """Translate a text and fill in its placeholders."""
-
-    def ngettext(self, singular: str, plural: str, count: int, **values: object) -> str:
-        """Translate a text in the plural form for `count`."""
-
-    def size(self, count: int, /) -> str:
-        """Format a number of bytes."""
-
-    def length(self, ms: int, /) -> str:
-        """Format a duration."""
-
-
-class _English:
-    size = staticmethod(size)
-    length = staticmethod(span)
-
-    def gettext(self, english: str, **values: object) -> str:
-        return english.format(**values) if values else english
-
-    def ngettext(self, singular: str, plural: str, count: int, **values: object) -> str:
-        return (singular if count == 1 else plural).format(count=f"{count:,}", **values)
-
-
-ENGLISH: Final[Language] = _English()
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +94,7 @@ def status_verdict(home: Home, status: NodeStatus) -> NodeVerdict:
 
         findings += status_findings(status, is_isolated=reaches_no_member(home, status))
         findings += adoption_findings(home, status)
+        findings += credit_findings(home, status, load_health_state(home).figures, wall_ms())
     findings = [finding for _, finding in name_backup_work([("", each) for each in findings], status["failed_work"])]
     return decide_verdict(home, status["protection"], findings, status if status["running"] else None)
 

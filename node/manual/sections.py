@@ -263,6 +263,7 @@ FINDINGS: Final = _by_name(
         "reference/volunteer.md#the-shared-allowance": "replicas.unrepaired",
         "reference/volunteer.md#when-the-disk-fails": "replicas.disk",
         "reference/volunteer.md#limit-the-traffic": "traffic",
+        "reference/volunteer.md#why-a-node-earns-little-or-nothing": "credit",
         "reference/volunteer.md#where-earning-stops": "replicas.uncredited",
         "reference/volunteer.md#a-witness-denies-your-work": "witness",
         "reference/volunteer.md#work-in-a-pool": "pool",

@@ -31,6 +31,29 @@ class UnsettledWork(TypedDict):
     uptime: Annotated[int, "In thousandths."]
 
 
+class OwnStorage(TypedDict):
+    """What only the node itself knows about its ability to earn credit."""
+
+    stored_bytes: Annotated[int, "The replicas that it holds for other nodes."]
+    replica_room: Annotated[int, "Free bytes that further replicas may use."]
+    is_disk_paused: Annotated[bool, "Whether the replica disk is missing, failing or being moved."]
+    is_traffic_used_up: Annotated[bool, "Whether its monthly traffic limit stops it from proving storage."]
+    is_leaving: bool
+    is_current: Annotated[bool, "False while it is catching up, or reaches none of the other members."]
+
+
+class CreditConditions(TypedDict):
+    """The circumstances that explain a node's credits."""
+
+    rules: Annotated[int, "The version of the consensus rules."]
+    settled_hour: Annotated[int, "The last epoch whose credits have been calculated."]
+    was_registered: Annotated[bool, "Whether the epochs that count show that it has been registered."]
+    has_witnesses: Annotated[bool, "Whether any node outside its pool is registered."]
+    is_excluded: Annotated[bool, "Whether the voters have excluded it from storage."]
+    offers_space: Annotated[bool | None, "Null if the peer directory does not list it."]
+    own: NotRequired[Annotated[OwnStorage, "Only for the node that was asked."]]
+
+
 class CreditBreakdown(TypedDict):
     """The calculation of a node's weight in leader election: the result of the daemon call `explain`."""
 
@@ -55,6 +78,7 @@ class CreditBreakdown(TypedDict):
     weight: int
     weight_of_all: int
     expelled_hour: Annotated[int | None, "The epoch of its expulsion."]
+    conditions: NotRequired[CreditConditions]
 
 
 EXPLAIN: Final = DaemonCall(

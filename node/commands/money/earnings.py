@@ -3,12 +3,14 @@
 import argparse
 from collections.abc import Iterator, Sequence
 
-from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, monthly_totals
+from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, final_block, monthly_totals
 from node.commands import date_options
 from node.commands.money.csv_options import add_csv, write_csv
+from node.commands.money.explain import say_reason
 from node.commands.money.payout_requests import explain_requests
 from node.commands.options import CommandParser, not_logged
 from node.exits import DONE, CommandError
+from node.health.credit import own_credit_reason
 from node.home.data_directory import Home
 from node.network_spec.credit_limit import CREDIT_LIMIT
 from node.network_spec.membership import current_payouts, joined_network
@@ -28,24 +30,28 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     rewards, last = fetch_rewards(home, lambda update: progress.show(f"Scanning blocks: {update}"))
     progress.end()
     rewards = [reward for reward in rewards if dates.includes(reward["time"])]
-    months = monthly_totals(home, rewards, last["now"], dates.until)
+    months = monthly_totals(home, rewards, last, dates.until)
     books, unknown = _payouts(home, console)
     payouts = [payout for payout in books.payouts if dates.includes(payout["time"] or payout["ends"])]
     terms = joined_network(home)
     ledgers = ledger_spans(terms)
     usdt = _format_payouts(payouts, dates, has_others=bool(books.payouts)) if unknown is None else [f"USDT: {unknown}."]
+    reason = own_credit_reason(home)
+    say_reason(console, reason)
     for line in (*_table(months, last["begins"]), "", *describe_spans(ledgers), *usdt):
         console.say(line)
     explain_requests(home, console)
     if args.csv is not None:
-        rows = list(earnings_rows(rewards, books, dates, last["now"]))
+        rows = list(earnings_rows(rewards, books, dates, last["now"], final_block(last)))
         write_csv(args, COLUMNS, rows)
         payments = format_count(sum(row["kind"] == "payment" for row in rows), "payment")
         console.say(f"Wrote {format_count(len(rows), 'row')} to {args.csv}, including {payments} in USDT.")
         if unknown is not None and current_payouts(terms) is not None:
             console.warn(f"Warning: {args.csv} lists only LUCID, so do not use it for a tax return ({unknown}).")
     payout_fields = {"payouts": payouts, "payouts_unknown": unknown, "ledgers": ledgers}
-    console.result({"months": months, "begins_block": last["begins"], "csv": args.csv, **payout_fields})
+    console.result(
+        {"months": months, "begins_block": last["begins"], "csv": args.csv, "reason": reason, **payout_fields}
+    )
     return DONE
 
 
@@ -66,8 +72,11 @@ def _table(rows: Sequence[MonthTotals], begins: int) -> Iterator[str]:
         held = format_coins(row["lucid"], 2)
         share = f"{row['share_ppm'] / 10_000:.4f} %"
         still = "" if row["closed"] else "  still open"
-        yield f"{row['month']:<9}{row['slots']:>7}{row['earned_lucid']:>14}{held:>23}{share:>11}{still}"
-    yield "A node earns LUCID by publishing slots, and more for slots that pay for sessions stored by other nodes."
+        pending = f"  {row['not_final_lucid']} not final" if row["not_final_lucid"] else ""
+        yield f"{row['month']:<9}{row['slots']:>7}{row['earned_lucid']:>14}{held:>23}{share:>11}{still}{pending}"
+    if any(row["not_final_lucid"] for row in rows):
+        yield "LUCID that is not final is included above, and is lost if the other members' blocks replace this node's."
+    yield "A node earns about 1 LUCID for each slot that it publishes. The bonus for stored sessions is usually tiny."
     yield (
         "Publishers are elected according to the work that other nodes witnessed: "
         "`lucid-node explain` shows the details."

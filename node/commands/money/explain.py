@@ -8,10 +8,11 @@ from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser, not_logged
 from node.control.client import ask
 from node.exits import DONE, NO
+from node.health.credit import CreditReason, explain_credit, has_own_credit, is_capped
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
-from node.network_spec.calls import EXPLAIN, MEMBERS, CreditBreakdown, ExplainArguments
-from node.text.console import Console
+from node.network_spec.calls import EXPLAIN, MEMBERS, CreditBreakdown, EpochCredit, ExplainArguments
+from node.text.console import Console, format_count
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -21,10 +22,18 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     if node is not None and len(node) < 64:  # a whole ID may name a node that is no longer known
         node = find_member(ask(home.path, MEMBERS), node)["node"]
     score = ask(home.path, EXPLAIN, None if node is None else ExplainArguments(node=node))
+    reason = explain_credit(score)
+    say_reason(console, reason)
     for line in _format_explanation(score, joined_epoch_formatter(home), PeerNames(home.names)):
         console.say(line)
-    console.result(score)
+    console.result({**score, "reason": reason})
     return DONE if score["registered"] else NO
+
+
+def say_reason(console: Console, reason: CreditReason | None) -> None:
+    """Print the main cause of a node's credit and its remedy, followed by an empty line."""
+    if reason is not None:
+        console.say(*filter(None, (reason["sentence"], reason["remedy"])), "")
 
 
 def _format_explanation(score: CreditBreakdown, when: EpochFormatter, names: PeerNames) -> Iterator[str]:
@@ -55,8 +64,7 @@ def _format_explanation(score: CreditBreakdown, when: EpochFormatter, names: Pee
     )
     share = 100 * score["weight"] / score["weight_of_all"] if score["weight_of_all"] else 0
     yield f"weight      {share:.2f} % in leader election, two epochs from now"
-    for row in score["hours"]:
-        yield f"  {when(row['hour'])} {row['work']:>12} MB of {row['witnessed']} witnessed, uptime {row['uptime']} ‰"
+    yield from _format_epochs(score, when)
     for work in score["not_settled"]:
         yield (
             f"  {when(work['hour'])} {work['storage']:>12} MB stored, {work['relay']} relayed, "
@@ -64,6 +72,31 @@ def _format_explanation(score: CreditBreakdown, when: EpochFormatter, names: Pee
         )
     if not score["hours"] and not score["not_settled"]:
         yield "  no report about this node is on the chain, so it has no credit"
+
+
+def _format_epochs(score: CreditBreakdown, when: EpochFormatter) -> Iterator[str]:
+    """Yield the settled epochs, with one line for each stretch without a report."""
+    rows = score["hours"]
+    end = score["conditions"]["settled_hour"] + 1 if "conditions" in score else 0
+    for row, following in zip(rows, [*(row["hour"] for row in rows[1:]), end], strict=False):
+        yield f"  {when(row['hour'])} {row['work']:>12} MB{_describe_epoch(row, is_voter=score['voter'])}"
+        if (missing := following - row["hour"] - 1) > 0:
+            stretch = format_count(missing, "epoch")
+            yield f"  {when(row['hour'] + 1)} {0:>12} MB: no report for {stretch}; it or its witnesses were offline"
+
+
+def _describe_epoch(row: EpochCredit, *, is_voter: bool) -> str:
+    share = "for including other nodes' reports in its blocks"
+    if not row["hours"]:
+        return f" {share}; no report of its own"
+    notes = [f" of {row['witnessed']} witnessed, uptime {row['uptime']} ‰"]
+    if is_capped(row):
+        notes.append(f"limited by its usual work{' or missed votes' if is_voter else ''}")
+    if row["work"] and not has_own_credit(row):
+        notes.append(f"all of it is {share}")
+    elif row["work"] > row["witnessed"]:
+        notes.append(f"the rest is {share}")
+    return "; ".join(notes)
 
 
 def _format_misses(epochs: Sequence[int], when: EpochFormatter) -> str:

@@ -18,7 +18,7 @@ from node.tron.addresses import format_address
 COLUMNS: Final = (
     *("time", "month", "month_closed", "slot", "block", "transaction", "account", "lucid"),
     *("payroll", "usdt_due", "usdt_fees", "usdt_paid", "tron_transaction", "rolls_on"),
-    *("date", "kind", "member", "counterparty", "paid_to", "usdt_earned", "usdt_balance"),
+    *("date", "kind", "member", "counterparty", "paid_to", "usdt_earned", "usdt_balance", "final"),
 )
 
 
@@ -76,7 +76,7 @@ def usdt_entries(books: PayoutBooks) -> list[UsdtEntry]:
 
 
 def earnings_rows(
-    rewards: Sequence[MintedReward], books: PayoutBooks, dates: DateRange, now: int
+    rewards: Sequence[MintedReward], books: PayoutBooks, dates: DateRange, now: int, final_block: int = 0
 ) -> Iterator[dict[str, Cell]]:
     """Yield the CSV rows within a range of dates: first the rewards in LUCID, then the USDT."""
 
@@ -88,8 +88,9 @@ def earnings_rows(
     for reward in rewards:
         if dates.includes(reward["time"]):
             minted = {"slot": reward["slot"], "block": reward["block"], "lucid": reward["lucid"]}
-            transaction = f"0x{reward['transaction']}"
-            yield {**start("reward", reward["time"], reward["account"]), **minted, "transaction": transaction}
+            is_final = reward["block"] <= final_block
+            proof = {"transaction": f"0x{reward['transaction']}", "final": "yes" if is_final else "no"}
+            yield {**start("reward", reward["time"], reward["account"]), **minted, **proof}
     entries = usdt_entries(books)
     for entry, balance in zip(entries, accumulate(entry.change for entry in entries), strict=True):
         if not dates.includes(entry.time):

@@ -12,9 +12,9 @@ from node.exits import ErrorId, UsageError
 from node.health.calls import STATUS
 from node.health.doctor import status_findings
 from node.health.isolation import reaches_no_member
+from node.health.language import ENGLISH, Language
 from node.health.network_summary import NetworkSummary, summarise_network
 from node.health.status import RunningStatus, stored_status
-from node.health.verdict import ENGLISH, Language
 from node.health.waiting.listing import waiting_list
 from node.home.data_directory import Home
 from node.joining.link import pasted_network

@@ -23,8 +23,9 @@ from node.exits import CommandError
 from node.health.calls import STATUS, DaemonStatus
 from node.health.doctor import check_daemon, machine_checks, run_checks, status_findings
 from node.health.isolation import reaches_no_member
+from node.health.language import ENGLISH, Language
 from node.health.status import StoredStatus, protection_status, status_of, stored_status
-from node.health.verdict import ENGLISH, Language, decide_verdict, is_volunteer, name_backup_work, remembered_findings
+from node.health.verdict import decide_verdict, is_volunteer, name_backup_work, remembered_findings
 from node.health.waiting.listing import waiting_list
 from node.home.data_directory import Home
 from node.home.settings import Config

@@ -12,7 +12,7 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.pages import access, backups, jobs, keys, log, names, network, overview, policies, remote, updates
 from node.web.pages import quit as quitting
 from node.web.payout_pages import earnings, governance, payout_requests, payout_stages, payouts
-from node.web.rendering import page
+from node.web.rendering import localizer_of, page
 from node.web.request_log import NOT_LOGGED
 from node.web.session_pages import (
     chosen,
@@ -45,11 +45,14 @@ PLAIN: Final = {
 NETWORK_ONLY: Final = frozenset({"/earnings", "/payouts", "/governance"})
 
 
-def _plain(template: str, read_values: Callable[..., Mapping[str, object]]) -> Callable[..., Any]:
+def _plain(
+    template: str, read_values: Callable[..., Mapping[str, object]], *, is_localised: bool = False
+) -> Callable[..., Any]:
     async def shown(request: Request, ask: DaemonClientDep) -> Response:
         if request.url.path in NETWORK_ONLY and not ask.home.network.exists():
             return page(request, "no_network.html")
-        return page(request, template, await ask.run_in_thread(read_values))
+        words = [localizer_of(request)] if is_localised else []
+        return page(request, template, await ask.run_in_thread(read_values, *words))
 
     return shown
 
@@ -57,7 +60,9 @@ def _plain(template: str, read_values: Callable[..., Mapping[str, object]]) -> C
 for _path, _made_of in PLAIN.items():
     router.add_api_route(_path, _plain(*_made_of), dependencies=[NOT_LOGGED])
 _READS_PROOFS: Final = [needs(Scope.READ_PROOFS), NOT_LOGGED]
-router.add_api_route("/earnings", _plain("earnings.html", earnings.earnings), dependencies=_READS_PROOFS)
+router.add_api_route(
+    "/earnings", _plain("earnings.html", earnings.earnings, is_localised=True), dependencies=_READS_PROOFS
+)
 router.add_api_route("/earnings/export.csv", earnings.download_earnings, dependencies=_READS_PROOFS)
 router.add_api_route("/payouts", _plain("payouts.html", payouts.payouts), dependencies=_READS_PROOFS)
 router.include_router(governance.router)

@@ -5,9 +5,11 @@ from typing import Annotated
 from fastapi import Query, Request
 from fastapi.responses import Response
 
-from node.accounts.monthly_earnings import fetch_rewards, monthly_totals
+from node.accounts.monthly_earnings import fetch_rewards, final_block, monthly_totals
 from node.control.client import ask
 from node.exits import CommandError
+from node.health.credit import own_credit_reason
+from node.health.language import ENGLISH, Language
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import ledger_mode
@@ -20,10 +22,11 @@ from node.web.rendering import download_headers, localizer_of
 from node.web.session_pages.sessions import selection
 
 
-def earnings(home: Home) -> dict[str, object]:
+def earnings(home: Home, words: Language = ENGLISH) -> dict[str, object]:
     """Return the data of `earnings` and `payroll show`. Blocks; raises UnavailableError without a chain."""
     rewards, last = fetch_rewards(home)
-    values: dict[str, object] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
+    values: dict[str, object] = {"months": monthly_totals(home, rewards, last)[::-1], "begins": last["begins"]}
+    values["reason"] = own_credit_reason(home, words)
     terms = joined_network(home)
     values["ledger"] = ledger_mode(current_payouts(terms))
     values["ledgers"] = ledger_spans(terms)
@@ -51,4 +54,4 @@ def _earnings_file(home: Home, dates: DateRange, locale: str) -> bytes:
     """Raise CommandError if the payouts are unknown, because a download cannot warn that it is incomplete."""
     rewards, last = fetch_rewards(home)
     books = PayoutBooks() if current_payouts(joined_network(home)) is None else fetch_payouts(home)
-    return encode_csv(COLUMNS, earnings_rows(rewards, books, dates, last["now"]), locale)
+    return encode_csv(COLUMNS, earnings_rows(rewards, books, dates, last["now"], final_block(last)), locale)

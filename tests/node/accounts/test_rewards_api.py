@@ -38,6 +38,7 @@ def test_earnings_table_has_a_row_per_month_and_csv_a_row_per_reward(
     hall.earn(1, ME, 5)
     hall.earn(2, OTHER, 3)
     hall.earn(3, ME, 2)
+    hall.finalise()
     hall.slot += LATER
     hall.earn(hall.slot, ME, 1)
     hall.earn(hall.slot, OTHER, 9)
@@ -61,7 +62,7 @@ def test_earnings_table_has_a_row_per_month_and_csv_a_row_per_reward(
     lines = out.getvalue().splitlines()
     assert [line.split() for line in lines[1:3]] == [
         ["2027-01", "2", "7", "7.00", "70.0000", "%"],
-        ["2027-02", "1", "1", "8.00", "40.0000", "%", "still", "open"],
+        ["2027-02", "1", "1", "8.00", "40.0000", "%", "still", "open", "1", "not", "final"],
     ]
     assert "USDT: this network has no payouts: its network file names no treasury." in lines
     first, *rows = file.read_bytes().decode().split("\r\n")
@@ -71,6 +72,7 @@ def test_earnings_table_has_a_row_per_month_and_csv_a_row_per_reward(
         ["2027-01-15T08:00:25Z", "2027-01", "yes", "3", f"0x{ME.hex()}", "2"],
         ["2027-02-04T08:00:30Z", "2027-02", "no", str(3 + LATER + 2), f"0x{ME.hex()}", "1"],
     ]
+    assert [row.rpartition(",")[2] for row in (first, *rows[:-1])] == ["final", "yes", "yes", "no"]
     with pytest.raises(UsageError):
         earnings.earnings(said, Home(tmp_path), Console(out=out))  # the file already exists
 

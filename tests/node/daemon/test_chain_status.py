@@ -8,6 +8,7 @@ from io import StringIO
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -153,6 +154,7 @@ def test_explain_of_unknown_node_exits_with_1(
 ) -> None:
     code, said = run_explain(credit_breakdown(participant, UNKNOWN_NODE), monkeypatch)
     assert code == NO
+    assert said.startswith("This node earns no credit yet, because it is not registered.\nKeep Lucid running")
     assert "not in this era" in said
     assert "so it has no credit" in said
     assert "0.00 % in leader election" in said
@@ -165,10 +167,14 @@ async def test_explain_call_takes_64_hex_digits_or_defaults_to_own_node(
         """Ignore progress events; the call sends none."""
 
     me = cluster.builder.nodes[1]
-    daemon: Any = SimpleNamespace(me=me, peer=SimpleNamespace(agreement=SimpleNamespace(participant=participant)))
+    daemon = MagicMock(me=me, capacity=0)
+    daemon.peer.agreement.participant = participant
     calls = StatusApi(daemon)
-    assert (await calls._explain(Request({}, None, told)))["node"] == me.hex()
-    assert (await calls._explain(Request({"node": UNKNOWN_NODE.hex()}, None, told)))["node"] == UNKNOWN_NODE.hex()
+    own = await calls._explain(Request({}, None, told))
+    assert (own["node"], own["conditions"]["offers_space"], "own" in own["conditions"]) == (me.hex(), False, True)
+    other = await calls._explain(Request({"node": UNKNOWN_NODE.hex()}, None, told))
+    assert (other["node"], other["conditions"]["offers_space"]) == (UNKNOWN_NODE.hex(), None)
+    assert "own" not in other["conditions"]
     for wrong in ("ab", "", "zz" * 32, "ab" * 33):
         with pytest.raises(UsageError, match="64 hex digits"):
             await calls._explain(Request({"node": wrong}, None, told))

@@ -12,6 +12,7 @@ from node.health.network_summary import describe_storage, describe_voters, summa
 from node.home.data_directory import Home
 from node.home.peer_names import PeerNames
 from node.sessions.storage.replica_disk import DISK_FAILURE
+from tests.node.health.credits import LAPTOP, breakdown
 
 HOUR_MS, EPOCH = 3_600_000, 100
 ME, ANN, BOB = (digit * 64 for digit in "cba")
@@ -104,6 +105,12 @@ def test_voters_tolerance_counts_present_absences(changes, expected) -> None:
 )
 def test_checks_pass_only_if_witnesses_confirmed_storage_lately(summarise, work, changes, expected) -> None:
     assert summarise(work=WORK | work, **changes).checks.partition(":")[0] == expected
+
+
+def test_checks_neither_call_a_former_member_a_newcomer_nor_hide_missing_credit(summarise) -> None:
+    assert "has lapsed" in summarise(work=breakdown(registered=False)).checks
+    assert "newcomer" in summarise(work=breakdown(registered=False, was_registered=False)).checks
+    assert summarise(work=breakdown(**LAPTOP)).checks.startswith("too rare to earn credit")
 
 
 def test_missing_replica_disk_shows_no_free_space() -> None:
