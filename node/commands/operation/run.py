@@ -17,6 +17,7 @@ from node.home.settings import check_onion_services
 from node.jobs.locked_keys import reporting_locked_keys
 from node.net.multiaddrs import format_multiaddr
 from node.network_spec.membership import joined_network
+from node.runtime.heap import release_large_blocks
 from node.runtime.log import LEVELS, EventLog, ListenerLog
 from node.store import StoreBusyError
 from node.text.console import Console
@@ -53,6 +54,7 @@ def define_run(parser: CommandParser) -> None:
 
 def run(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Run the daemon until SIGTERM or SIGINT."""
+    release_large_blocks()
     try:
         return trio.run(_run, args, home, console)
     except* (StoreBusyError, NoSpaceError, CommandError, OSError) as group:
