@@ -7,13 +7,13 @@ from collections import Counter
 from collections.abc import Collection
 from typing import Final
 
-from consensus.blocks.checkpoint import votes_per_mille
+from consensus.blocks.settlement import usual_work_at, vote_share
 from consensus.blocks.state import State, checkpoint_at_epoch, fallback_proposers, weights_checkpoint
 from consensus.calendar import Timeline
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.members.tally import Credit, live_ppm, usual_work
-from consensus.params import STATE_EPOCHS, Params, settled_epochs, usual_epochs
+from consensus.members.tally import Credit, live_ppm
+from consensus.params import STATE_EPOCHS, Params, settled_epochs
 from consensus.rewards.governed import params_in_force
 from consensus.rewards.reward import RECEIPTS, paid_slots
 from node.daemon.voter_status import finality_status, is_admitted
@@ -170,9 +170,9 @@ def credit_breakdown(
         "since_hour": None if member is None else member.since,
         "registered_next": node in at.joining or node in state.happened.registrations,
         "voter": node in at.key_of,
-        "votes_per_mille": votes_per_mille(at.duties, node),
+        "votes_per_mille": vote_share(at, node),
         "cap_mb": participant.params.cap_mb,
-        "usual_mb": usual_work(at.tally, usual_epochs(participant.params)).get(node, 0),
+        "usual_mb": usual_work_at(participant.params, at, [node]).get(node, 0),
         "window_hours": params_in_force(participant.params, at.governed).window_hours,
         "work_mb": known.work,
         "floors": known.floors,

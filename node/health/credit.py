@@ -12,13 +12,14 @@ from enum import StrEnum
 from typing import Final, NamedTuple, TypedDict
 
 from consensus.ids import MB
-from consensus.params import EPOCHS_PER_DAY, PER_MILLE, PPM, RULES_3
+from consensus.params import EPOCHS_PER_DAY, PER_MILLE, PPM, RULES_4
 from node.alerts.findings import Finding
 from node.alerts.rules import DAY_MS
 from node.control.client import PATIENCE_S, ask
 from node.exits import CommandError
 from node.health.calls import DaemonStatus
 from node.health.language import ENGLISH, Language
+from node.health.status import NodeStatus
 from node.home.data_directory import Home
 from node.network_spec.calls import EXPLAIN, CreditBreakdown, CreditConditions, EpochCredit
 from node.text.console import size, span
@@ -72,7 +73,7 @@ class CreditReason(TypedDict):
 class _Hours(NamedTuple):
     """The settled epochs of the last day, as far as the node was registered in them."""
 
-    count: int
+    length: int
     reported: list[EpochCredit]
 
 
@@ -141,7 +142,7 @@ def _last_day(work: CreditBreakdown, conditions: CreditConditions) -> _Hours:
 
 
 def _online_share(day: _Hours) -> float:
-    return sum(row["uptime"] for row in day.reported) / (PER_MILLE * max(1, day.count))
+    return sum(row["uptime"] for row in day.reported) / (PER_MILLE * max(1, day.length))
 
 
 def _main_loss(work: CreditBreakdown, day: _Hours) -> CreditCause:
@@ -149,9 +150,11 @@ def _main_loss(work: CreditBreakdown, day: _Hours) -> CreditCause:
     latest = next(row for row in reversed(day.reported) if has_own_credit(row))
     votes = work["votes_per_mille"] / PER_MILLE
     counted = latest["work"] * PER_MILLE / (latest["witnessed"] * latest["uptime"]) if is_capped(latest) else 1
+    # Rules 1 to 3 also count the votes that a node missed because it was off.
+    were_votes_due = work["conditions"]["rules"] >= RULES_4 or votes < _NOTABLE * _online_share(day)
     factors = {
         CreditCause.PART_TIME: _online_share(day),
-        CreditCause.MISSED_VOTES: votes if votes < _online_share(day) * _NOTABLE else 1,  # or it was simply off
+        CreditCause.MISSED_VOTES: votes if were_votes_due else 1,
         CreditCause.MISSED_SLOTS: work["live_ppm"] / PPM,
         CreditCause.GROWING: counted / votes if votes else 1,
     }
@@ -162,11 +165,13 @@ def _main_loss(work: CreditBreakdown, day: _Hours) -> CreditCause:
 def _why_nothing(work: CreditBreakdown, conditions: CreditConditions, day: _Hours) -> CreditCause:
     """Return why a registered node has had no credit for a day."""
     confirmed = sum(bool(row["witnessed"]) for row in day.reported)
-    is_pending = any(row["storage"] for row in work["not_settled"])
+    # Under rules 4, an unsettled report may turn out to have too few witnesses, like the settled ones before it.
+    is_doubtful = conditions["rules"] >= RULES_4 and bool(day.reported)
+    is_pending = not is_doubtful and any(row["storage"] for row in work["not_settled"])
     if not is_pending and not confirmed:
         if day.reported or work["not_settled"]:
             return CreditCause.UNCONFIRMED
-        return CreditCause.UNWITNESSED if day.count > 1 else CreditCause.STARTING
+        return CreditCause.UNWITNESSED if day.length > 1 else CreditCause.STARTING
     if not work["votes_per_mille"]:
         return CreditCause.MISSED_VOTES
     # A node that is confirmed in most epochs gets its usual work soon. With long gaps it has none, or loses it again.
@@ -243,7 +248,7 @@ def _standing_texts(words: Language) -> dict[CreditCause, tuple[str, str]]:
 
 
 def _more_hours(conditions: CreditConditions, words: Language) -> str:
-    if conditions["rules"] > RULES_3:
+    if conditions["rules"] >= RULES_4:
         return words.gettext("Keep Lucid running for longer, at the same hours as other members.")
     return words.gettext(
         "Keep Lucid running for longer, or ask the voters to run `lucid-node network upgrade --rules 4`, which credits "
@@ -264,7 +269,10 @@ def _witnessing_texts(work: CreditBreakdown, words: Language) -> dict[CreditCaus
         ),
         CreditCause.UNCONFIRMED: (
             words.gettext("This node earns no credit, because too few of its witnesses have confirmed any storage."),
-            words.gettext("That takes five hours online on mainnet. If it takes longer, run `lucid-node doctor`."),
+            words.gettext(
+                "Keep Lucid running at the same hours as other members. If five such hours do not help, run "
+                "`lucid-node doctor`."
+            ),
         ),
         CreditCause.TOO_FEW_HOURS: (
             words.gettext("This node earns no credit, because it and its witnesses are online together too rarely."),
@@ -312,8 +320,10 @@ def _earning_texts(work: CreditBreakdown, words: Language) -> dict[CreditCause, 
     }
 
 
-def track_credit(home: Home, status: DaemonStatus, figures: Mapping[str, int], now: int) -> dict[str, int]:
+def track_credit(home: Home, status: NodeStatus, figures: Mapping[str, int], now: int) -> dict[str, int]:
     """Return the health state's figures, with how long the node has been storing without credit. Blocks."""
+    if not status["running"]:
+        return dict(figures)
     others = {key: value for key, value in figures.items() if key not in {_CREDITED, _UNCREDITED_SINCE}}
     if not _is_storing(status):
         return others

@@ -160,9 +160,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
     if status is not None:
         odd, figures = session_alerts(home, before.figures, now)
         alerts += odd
-        figures |= measured
-    if status is not None and status["running"]:
-        figures = track_credit(home, status, figures, now)
+        figures = track_credit(home, status, figures | measured, now)
     if scan is not None:
         from node.health.lost_files import remember_files  # too slow to import for every check
 

@@ -217,22 +217,26 @@ def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], word
         )
     else:
         return _reporting(grave[0], words) if grave else None
-    config, has_network = home.config(), os.path.exists(home.network)
     if cause := next((finding for finding in grave if finding.code.startswith("backup.")), None):
         advice = _reporting(cause, words)
         disk = f"{cause.destination}: " if cause.destination else ""
         remedy = f"{disk}{advice.sentence} {advice.remedy}"
-    elif config.backup_to and has_network and not config.backup_chunks:
-        remedy = words.gettext("Keep Lucid running and connected, or include the recordings in your backups.")
-    elif config.backup_to:
-        remedy = _until_next_backup(home, words)
-    elif not without_second_copy(totals):
-        remedy = words.gettext("Back up again.")
-    elif has_network:
-        remedy = words.gettext("Keep Lucid running and connected, or set up backups.")
     else:
-        remedy = words.gettext("Set up backups: whatever is only on this computer is lost with it.")
+        remedy = _way_to_a_copy(home, totals, words)
     return NodeVerdict("problem", "uncopied", sentence, remedy, "/backups", cause.mend if cause else "")
+
+
+def _way_to_a_copy(home: Home, totals: ProtectionTotals, words: Language) -> str:
+    config, has_network = home.config(), os.path.exists(home.network)
+    if config.backup_to and has_network and not config.backup_chunks:
+        return words.gettext("Keep Lucid running and connected, or include the recordings in your backups.")
+    if config.backup_to:
+        return _until_next_backup(home, words)
+    if not without_second_copy(totals):
+        return words.gettext("Back up again.")
+    if has_network:
+        return words.gettext("Keep Lucid running and connected, or set up backups.")
+    return words.gettext("Set up backups: whatever is only on this computer is lost with it.")
 
 
 def _until_next_backup(home: Home, words: Language) -> str:

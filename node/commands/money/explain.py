@@ -3,6 +3,7 @@
 import argparse
 from collections.abc import Iterator, Sequence
 
+from consensus.params import RULES_4
 from node.commands.epochs import EpochFormatter, joined_epoch_formatter
 from node.commands.member_ids import PREFIX_DIGITS, find_member, id_prefix
 from node.commands.options import CommandParser, not_logged
@@ -57,7 +58,10 @@ def _format_explanation(score: CreditBreakdown, when: EpochFormatter, names: Pee
         f"work        {score['work_mb']} MB in {score['window_hours']} epochs (hours on mainnet), "
         f"at most {score['cap_mb']} per epoch; {score['floors']} epochs without work"
     )
-    yield f"usual       {score['usual_mb']} MB per epoch: at most 1.5 times this amount counts"
+    effect = (
+        "this much counts even with few witnesses" if _has_rules_4(score) else "at most 1.5 times this amount counts"
+    )
+    yield f"usual       {score['usual_mb']} MB per epoch: {effect}"
     yield (
         f"liveScore   {score['live_ppm'] / 10_000:g} %, {score['led']} slots led, "
         f"{len(score['misses'])} missed{_format_misses(score['misses'], when)}"
@@ -79,23 +83,27 @@ def _format_epochs(score: CreditBreakdown, when: EpochFormatter) -> Iterator[str
     rows = score["hours"]
     end = score["conditions"]["settled_hour"] + 1 if "conditions" in score else 0
     for row, following in zip(rows, [*(row["hour"] for row in rows[1:]), end], strict=False):
-        yield f"  {when(row['hour'])} {row['work']:>12} MB{_describe_epoch(row, is_voter=score['voter'])}"
+        yield f"  {when(row['hour'])} {row['work']:>12} MB{_describe_epoch(row, score)}"
         if (missing := following - row["hour"] - 1) > 0:
-            stretch = format_count(missing, "epoch")
-            yield f"  {when(row['hour'] + 1)} {0:>12} MB: no report for {stretch}; it or its witnesses were offline"
+            gap = f"no report for {format_count(missing, 'epoch')}; it was absent, or had too few witnesses"
+            yield f"  {when(row['hour'] + 1)} {0:>12} MB: {gap}"
 
 
-def _describe_epoch(row: EpochCredit, *, is_voter: bool) -> str:
+def _has_rules_4(score: CreditBreakdown) -> bool:
+    return "conditions" in score and score["conditions"]["rules"] >= RULES_4
+
+
+def _describe_epoch(row: EpochCredit, score: CreditBreakdown) -> str:
     share = "for including other nodes' reports in its blocks"
     if not row["hours"]:
         return f" {share}; no report of its own"
     notes = [f" of {row['witnessed']} witnessed, uptime {row['uptime']} ‰"]
     if is_capped(row):
-        notes.append(f"limited by its usual work{' or missed votes' if is_voter else ''}")
+        notes.append(f"limited by its usual work{' or missed votes' if score['voter'] else ''}")
     if row["work"] and not has_own_credit(row):
         notes.append(f"all of it is {share}")
     elif row["work"] > row["witnessed"]:
-        notes.append(f"the rest is {share}")
+        notes.append(f"the rest is {'for an epoch with few witnesses, or ' * _has_rules_4(score)}{share}")
     return "; ".join(notes)
 
 

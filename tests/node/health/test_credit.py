@@ -78,16 +78,22 @@ def test_daemon_of_an_earlier_release_gets_no_guess() -> None:
     assert explain_credit(BREAKDOWN) is None
 
 
-def test_real_chain_tells_a_part_time_member_from_the_others() -> None:
+def test_provisional_reports_of_rules_4_promise_no_credit() -> None:
+    changes = {"hours": epochs(24, 0, 0), "usual_mb": 0, "not_settled": PENDING}
+    assert [main_cause(breakdown(**changes, rules=rules)) for rules in (3, 4)] == ["starting", "unconfirmed"]
+
+
+@pytest.mark.parametrize(("rules_4_era", "cause"), [(None, "too_few_hours"), (0, "part_time")])
+def test_real_chain_tells_a_part_time_member_from_the_others(rules_4_era: int | None, cause: str) -> None:
     params = replace(DEVNET, era_hours=12)
-    cluster = Cluster(4, params, work=Work(100, 0, 1000), rules_2_era=0)
+    cluster = Cluster(4, params, work=Work(100, 0, 1000), rules_2_era=0, rules_3_era=0, rules_4_era=rules_4_era)
     participant, (server, *_, laptop) = cluster.up[0].participant, cluster.builder.nodes
     for day in (0, 12):
         cluster.run((day + 4) * params.hour_slots)
         cluster.stop(3)
         cluster.run((day + 12) * params.hour_slots)
         cluster.start(3)
-    assert main_cause(credit_breakdown(participant, laptop)) is CreditCause.TOO_FEW_HOURS
+    assert main_cause(credit_breakdown(participant, laptop)) == cause
     assert main_cause(credit_breakdown(participant, server)) is CreditCause.FULL_CREDIT
 
 
@@ -104,10 +110,10 @@ def test_epochs_name_their_limit_the_includers_share_and_the_gaps() -> None:
     assert lines == [
         "epoch 90 0 MB of 100 witnessed, uptime 1000 ‰; limited by its usual work",
         f"epoch 91 4 MB {share}; no report of its own",
-        "epoch 92 0 MB: no report for 3 epochs; it or its witnesses were offline",
+        "epoch 92 0 MB: no report for 3 epochs; it was absent, or had too few witnesses",
         f"epoch 95 104 MB of 100 witnessed, uptime 1000 ‰; the rest is {share}",
         f"epoch 96 4 MB of 0 witnessed, uptime 1000 ‰; all of it is {share}",
-        "epoch 97 0 MB: no report for 4 epochs; it or its witnesses were offline",
+        "epoch 97 0 MB: no report for 4 epochs; it was absent, or had too few witnesses",
     ]
 
 
@@ -125,7 +131,7 @@ class Monitor:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.work = breakdown(**LAPTOP)
-        self.status = DAEMON_STATUS | {"chain": {}, "replica_bytes": 10**8}
+        self.status = DAEMON_STATUS | {"running": True, "chain": {}, "replica_bytes": 10**8}
         self.now, self.looked, self.figures, self.held = 10 * DAY_MS, 0, {}, {}
         monkeypatch.setattr(credit, "ask", lambda *_, **__: self.work)
 
