@@ -15,6 +15,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from select import select
+from time import monotonic
 from typing import Final, NoReturn
 
 from node.runtime.startup import permanent_imports
@@ -26,7 +27,7 @@ with permanent_imports():
     from node.chain.execution.held_rows import HeldRows
     from node.chain.execution.worker_protocol import PlainTerms, Verbs
     from node.chain.old_blocks import history_verbs
-    from node.chain.pruning import ChainPruner
+    from node.chain.pruning import SLICE_S, ChainPruner
     from node.runtime.worker_frames import READY, VerbFault, WorkerCall, WorkerReply
     from node.store.chainrows import open_rows
     from node.store.damage_reports import (
@@ -81,9 +82,14 @@ def serve(connection: socket.socket, engine: Engine, held: HeldRows, pruning: Ch
     """Serve requests until the socket closes, pruning while idle."""
     connection.sendall(dump_message(READY, is_binary=True))
     unread = bytearray()
+    worked = monotonic()
     while True:
-        while not unread and (pause_s := pruning.pause_s) is not None and not select([connection], [], [], pause_s)[0]:
+        while not unread and (pause_s := pruning.pause_s) is not None:
+            # Requests must not restart a long pause. Until pruning ends, every new row is also kept in memory.
+            if select([connection], [], [], max(SLICE_S, worked + pause_s - monotonic()))[0]:
+                break
             pruning.work()
+            worked = monotonic()
         if held.is_holding and not select([connection], [], [], IDLE_S)[0]:
             with suppress(OSError):  # the next request that needs them on disk reports it
                 held.release()

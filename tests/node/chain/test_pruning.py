@@ -4,11 +4,12 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from consensus.ids import Digest, keccak256
-from node.chain import pruning
+from node.chain import pruning, worker
 from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import values
 from node.chain.execution.evm import Evm, Grant
@@ -19,7 +20,9 @@ from node.chain.jsonrpc.views import RpcError
 from node.chain.pruning import ChainPruner
 from node.chain.voting.token_holders import accounts_in, blocks_between
 from node.ethereum.secp256k1 import address_of
+from node.runtime.worker_frames import WorkerCall
 from node.store.chainrows import LmdbRows, open_rows
+from pipeline.child_messages import dump_message
 from tests.node.chain.branches import ME
 from tests.node.chain.busy_blocks import SECRETS, SPEC, append_block, attributes
 from tests.node.chain.governance_hall import Hall
@@ -180,3 +183,22 @@ def test_compressed_blocks_read_the_same_and_survive_the_next_pruning(rows: Lmdb
         sizes.append(rows.size())
     assert sizes[0] - 24 * 1_000 > sizes[1] == sizes[2]
     append_block(Evm(rows, SPEC), evm.head, 30, calls=1)
+
+
+def test_pruning_that_waits_for_a_reader_ends_although_requests_keep_arriving(monkeypatch: pytest.MonkeyPatch) -> None:
+    now, arrivals, attempts = 0.0, [0.3 * number for number in range(1, 13)], []
+
+    def select(_read: object, _write: object, _errors: object, timeout: float) -> tuple[bool]:
+        nonlocal now
+        now = min(now + timeout, arrivals[0])
+        return (now == arrivals[0],)
+
+    def receive(_most: int) -> bytes:
+        del arrivals[0]
+        return dump_message(WorkerCall(1, "head", []), is_binary=True) if arrivals else b""
+
+    monkeypatch.setattr(worker, "select", select)
+    monkeypatch.setattr(worker, "monotonic", lambda: now)
+    pruner = Mock(pause_s=pruning.READERS_S, work=lambda: attempts.append(now))
+    worker.serve(Mock(recv=receive), Mock(verbs={"head": list}), Mock(is_holding=False), pruner)
+    assert attempts == pytest.approx([1, 2, 3], abs=0.1)
