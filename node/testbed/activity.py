@@ -1,28 +1,35 @@
-"""What the daemons of a devnet have done: the peers that they found, the blocks that they led, and their copies."""
+"""What the daemons of a devnet report about each other: a lookup, their gossip, and the leaders that work elected."""
 
 from dataclasses import dataclass
 from typing import Final
 
-from consensus.params import SERVER_RANK
-from node.health.calls import STATUS
-from node.sessions.onchain.anchor_evidence import load_block
-from node.store.reading import read_only
+from consensus.params import STATE_EPOCHS, Params, settled_epochs
+from node.health.calls import STATUS, DaemonStatus
+from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
+from node.network_spec.inspection_calls import BLOCKS, SLOTS_MAX, BlocksArguments, LookupResult
 from node.testbed.cli_runner import ask_in_thread
 from node.testbed.devnet import Devnet, DevNode
-from node.text.console import size
+from node.text.console import format_count, size
 
-_EXAMPLE_BLOCKS: Final = 3
+ID_DIGITS: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
 class NodeActivity:
-    """One daemon's status."""
+    """One daemon's status, and its standing on the owner's chain."""
 
     node: str
     peers: int
     contacts: int
     replicas: int
     replica_bytes: int
+    address: str
+    gossip_bytes: int
+    """Received since it started."""
+    credit_mb: int
+    weight_ppm: int
+    blocks_led: int
+    """As an elected leader, since the weights have followed the credits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,41 +43,90 @@ class LedBlock:
 
 @dataclass(frozen=True, slots=True)
 class DevnetActivity:
-    """Every node's status, and the owner's chain with the oldest block first."""
+    """Every node's status, and the owner's recent blocks with the oldest first."""
 
     owner: str
     nodes: list[NodeActivity]
     blocks: list[LedBlock]
+    weighted_from_slot: int | None
+    """The first slot whose leaders were elected by credited work; None while nobody has any."""
 
-    def lines(self) -> list[str]:
-        """Return a table of the nodes, followed by the newest blocks."""
-        lines = ["node      peers  DHT contacts  blocks led  stores"]
-        for row in self.nodes:
-            led = sum(block.leader == row.node for block in self.blocks)
-            copies = (
-                "the original"
-                if row.node == self.owner
-                else f"copies of {row.replicas} files, {size(row.replica_bytes)}"
-            )
-            lines.append(f"{row.node[:8]}{row.peers:>7}{row.contacts:>14}{led:>12}  {copies}")
-        for height, block in list(enumerate(self.blocks, 1))[-_EXAMPLE_BLOCKS:]:
-            role = "the fallback proposer" if block.is_fallback else "an elected leader"
-            lines.append(f"block {height} in slot {block.slot}: by {block.leader[:8]}, {role}")
-        if {block.leader for block in self.blocks} == {self.nodes[0].node}:
-            lines.append("Only the founder has led so far: the others are elected once their work has been credited.")
-        return lines
+    @property
+    def credited_nodes(self) -> int:
+        """The number of nodes that have credit."""
+        return sum(bool(node.credit_mb) for node in self.nodes)
+
+    @property
+    def credited_leaders(self) -> int:
+        """The number of nodes that have been elected by their credit."""
+        return sum(bool(node.credit_mb and node.blocks_led) for node in self.nodes)
+
+    @property
+    def weighted_blocks(self) -> int:
+        """The number of blocks whose leader was elected by credit."""
+        return sum(node.blocks_led for node in self.nodes)
+
+    def gossip_lines(self) -> list[str]:
+        """Return a table of each node's connections and of the gossip that it has received."""
+        rows = (f"{row.node[:ID_DIGITS]}{row.peers:>7}{size(row.gossip_bytes):>11}" for row in self.nodes)
+        return ["node      peers   received", *rows]
+
+    def election_lines(self, offers: list[str]) -> list[str]:
+        """Return a table of each node's storage, credit, weight and blocks. `offers` describes their disks."""
+        lines = [f"node    {'offers':>10}{'stores':>10}{'credit':>9}{'weight':>8}{'blocks led':>12}"]
+        for row, offer in zip(self.nodes, offers, strict=True):
+            stored = f"{offer:>10}{size(row.replica_bytes):>10}{row.credit_mb:>6} MB"
+            note = "  (the recorder: its own recording earns nothing)" * (row.node == self.owner)
+            lines.append(f"{row.node[:ID_DIGITS]}{stored}{row.weight_ppm / 10_000:>6.0f} %{row.blocks_led:>12}{note}")
+        if not self.weighted_blocks:
+            return [*lines, "No leader has been elected by work yet: the machine was too busy for the nodes' checks."]
+        return [
+            *lines,
+            f"Credit adds up each epoch. Blocks count from slot {self.weighted_from_slot}, when it first applied.",
+        ]
 
 
-async def survey_activity(net: Devnet, owner: DevNode) -> DevnetActivity:
+def lookup_lines(asker: DevNode, lookup: LookupResult) -> list[str]:
+    """Return the result of a lookup, and the nodes that were asked at each hop."""
+    result = "found" if lookup["found"] else "did not find"
+    hops = format_count(lookup["hops"], "hop")
+    lines = [f"{asker.node.hex()[:ID_DIGITS]} {result} {lookup['node'][:ID_DIGITS]} in {hops} and {lookup['ms']} ms"]
+    for hop in sorted({query["hop"] for query in lookup["queries"]}):
+        asked = [query["node"][:ID_DIGITS] for query in lookup["queries"] if query["hop"] == hop]
+        lines.append(f"hop {hop}: asked {', '.join(asked)}")
+    return lines
+
+
+def first_weighted_slot(params: Params, breakdowns: list[CreditBreakdown]) -> int | None:
+    """Return the first slot whose weights include any of these credits, or None if there are none."""
+    epochs = [row["hour"] for work in breakdowns for row in work["hours"] if row["work"]]
+    return (min(epochs) + settled_epochs(params) + STATE_EPOCHS) * params.hour_slots if epochs else None
+
+
+async def survey_activity(net: Devnet, owner: DevNode, params: Params) -> DevnetActivity:
     """Query the running daemons. Raises CommandError."""
+    home = owner.home.path
     statuses = [await ask_in_thread(node.home.path, STATUS) for node in net.nodes]
-    nodes = [
-        NodeActivity(
-            status["node"], len(status["peers"]), status["contacts"], status["replicas_held"], status["replica_bytes"]
-        )
-        for status in statuses
-    ]
-    with read_only(owner.home.store) as reader:
-        headers = [load_block(reader, height).header for height in range(1, reader.count("chain") + 1)]
-    blocks = [LedBlock(header.slot, header.entity.hex(), header.rank == SERVER_RANK) for header in headers]
-    return DevnetActivity(owner.node.hex(), nodes, blocks)
+    breakdowns = [await ask_in_thread(home, EXPLAIN, ExplainArguments(node=node.node.hex())) for node in net.nodes]
+    slots = (await ask_in_thread(home, BLOCKS, BlocksArguments(slots=SLOTS_MAX)))["slots"]
+    blocks = [LedBlock(row["slot"], block["leader"], block["rank"] is None) for row in slots if (block := row["block"])]
+    first = first_weighted_slot(params, breakdowns)
+    elected = [block.leader for block in blocks if first is not None and block.slot >= first and not block.is_fallback]
+    nodes = [_activity(status, work, elected) for status, work in zip(statuses, breakdowns, strict=True)]
+    return DevnetActivity(owner.node.hex(), nodes, blocks, first)
+
+
+def _activity(status: DaemonStatus, work: CreditBreakdown, elected: list[str]) -> NodeActivity:
+    gossip = status["activity"]["traffic"].get("gossip")
+    return NodeActivity(
+        node=status["node"],
+        peers=len(status["peers"]),
+        contacts=status["contacts"],
+        replicas=status["replicas_held"],
+        replica_bytes=status["replica_bytes"],
+        address=next(iter(status["addresses"]), ""),
+        gossip_bytes=0 if gossip is None else gossip["received"],
+        credit_mb=work["work_mb"],
+        weight_ppm=1_000_000 * work["weight"] // max(1, work["weight_of_all"]),
+        blocks_led=elected.count(status["node"]),
+    )

@@ -54,6 +54,7 @@ from pipeline.clock import wall_ms
 from pipeline.programs import python_command
 
 NODES_MAX: Final = 50
+OFFER_GB: Final = 1
 NETWORK_FILE: Final = "devnet.network"
 START_S: Final = {Carrier.LOOPBACK: 10, Carrier.TOR: 90}
 START_NODE_S: Final = 5
@@ -198,6 +199,7 @@ async def devnet(
     is_measured: bool = False,
     has_services: bool = False,
     cuts: Sequence[PlannedCut] = (),
+    rules: int = DEFAULT_RULES,
 ) -> AsyncIterator[Devnet]:
     """Run the devnet in a directory, creating it if necessary. Raises UsageError or UnavailableError.
 
@@ -219,7 +221,7 @@ async def devnet(
     async with AsyncExitStack() as until:
         torrc = await until.enter_async_context(private_torrc(folder, carrier))
         running = []
-        created = create_nodes(folder, nodes, carrier, timing, torrc, founders, lead_s, like)
+        created = create_nodes(folder, nodes, carrier, timing, torrc, founders, lead_s, like, rules)
         ids = [NodeId(pair.public) for _, pair in created]
         if has_services:
             enable_services([home for home, _ in created])
@@ -259,13 +261,14 @@ def create_nodes(
     founders: int = 1,
     lead_s: int = 0,
     like: NetworkTerms | None = None,
+    rules: int = DEFAULT_RULES,
 ) -> list[tuple[Home, KeyPair]]:
     """Create any missing data directories of a devnet, and return each with its identity.
 
-    In a new network, slot 0 starts after `lead_s`. The parameters and rules of `like` take the place of `timing`.
+    In a new network, slot 0 starts after `lead_s`. The parameters and rules of `like` replace `timing` and `rules`.
     """
     keys = [_make_home(Home(folder / str(number)), torrc) for number in range(nodes)]
-    text = _network(folder, keys[:founders], carrier, timing, lead_s, like)
+    text = _network(folder, keys[:founders], carrier, timing, lead_s, like, rules)
     homes = [Home(folder / str(number)) for number in range(nodes)]
     for home in homes:
         if not home.network.exists():
@@ -276,7 +279,7 @@ def create_nodes(
 def _make_home(home: Home, torrc: str) -> KeyPair:
     """Create a data directory with unencrypted keys and space for replicas, unless it exists."""
     if not home.vault.exists():
-        home.create({"replicas_gb": 1})
+        home.create({"replicas_gb": OFFER_GB})
         durable.create(home.vault, seal_vault(Secrets.generate(), None))
     if torrc:
         durable.replace(home.torrc, torrc.encode())
@@ -284,7 +287,13 @@ def _make_home(home: Home, torrc: str) -> KeyPair:
 
 
 def _network(
-    folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing: Timing, lead_s: int, like: NetworkTerms | None
+    folder: Path,
+    founders: Sequence[KeyPair],
+    carrier: Carrier,
+    timing: Timing,
+    lead_s: int,
+    like: NetworkTerms | None,
+    rules: int,
 ) -> str:
     """Return the text of the network file, which is created on the first start."""
     file = folder / NETWORK_FILE
@@ -311,7 +320,7 @@ def _network(
         voters if like else (me,),
         0,
         carrier,
-        like.genesis.rules if like else DEFAULT_RULES,
+        like.genesis.rules if like else rules,
     )
     terms = NetworkTerms(
         genesis,

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 import tempfile
@@ -10,12 +11,15 @@ from pathlib import Path
 import av
 import pytest
 
+from node.testbed.demo import OWNER
+from node.testbed.paired_devices import LABELS, NOTE
 from pipeline.programs import python_command
 from pipeline.sources.testcard import SIZE, read_clock
 from tests.ordinary_user import link_programs
 from tests.repeating import busy_processes
 
 pytestmark = pytest.mark.system
+ELECTION_ROW = r"B +([\d.]+ \w?B) +(\d+) MB +(\d+) % +(\d+)"
 
 
 @pytest.fixture
@@ -47,16 +51,24 @@ def test_journey_needs_neither_tor_nor_an_x_server(directory):
     assert notice.startswith("Without tor and Xvfb, loopback replaces Tor and generated frames replace the desktop")
     assert str(directory) not in done.stdout
 
-    rows = [line.split(maxsplit=4) for line in done.stdout.partition("The network:\n")[2].splitlines()[1:6]]
-    assert all(int(peers) > 0 for _, peers, *_ in rows)
-    assert f"block {sum(int(row[3]) for row in rows)} in slot " in done.stdout
-    assert [row[4].endswith(" MB") for row in rows] == [True, False, True, True, True]
+    _, *blocks = (block.splitlines() for block in done.stdout.split("\n\n"))
+    parts = {heading.partition(":")[0]: lines for heading, *lines in blocks}
+    assert [*parts] == ["Recording", "DHT", "Gossip", "CRDT", "PoOT consensus", "Tor", "Chain", "Try these next"]
+    assert re.search(r" found \w+ in \d hops? ", parts["DHT"][0])
+    assert all(int(line.split()[1]) > 0 for line in parts["Gossip"][1:])
+    assert re.search(f'label "({"|".join(LABELS)})", .*"{NOTE}"', parts["CRDT"][-1])
+    assert parts["Tor"][0].startswith("  not in this run")
+    _, *rows, _ = parts["PoOT consensus"]
+    stored, credit, weight, led = zip(*(re.search(ELECTION_ROW, row).groups() for row in rows), strict=True)
+    assert (stored[OWNER], len({*stored}) > 2) == ("0 B", True)
+    assert sum(int(mb) > 0 and int(count) > 0 for mb, count in zip(credit, led, strict=True)) >= 2
+    assert max(map(int, weight)) > 2 * int(weight[OWNER]), "storing should outweigh being online"
 
     assert_shows_a_running_clock(*directory.glob(".run/*.mp4"))
     commands = [shlex.split(line) for line in done.stdout.partition("Try these next:\n")[2].splitlines()]
     commands.append(python_command("node", "verify", *directory.glob(".run/*.html"), "--home", "auditor"))
     codes = [subprocess.run(command, cwd=directory, check=False).returncode for command in commands]
-    assert codes == [0, 1, 0, 0]
+    assert codes == [0, 1, 0, 0, 0]
 
 
 def test_tor_that_was_asked_for_is_never_replaced(directory):
@@ -74,5 +86,5 @@ def test_journey_completes_beside_twenty_busy_processes(directory, has_programs)
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout.splitlines()[-1])
     assert (result["transport"], result["generated"]) == (("tor", False) if has_programs else ("loopback", True))
-    assert result["anchored"] == "final"
+    assert (result["anchored"], result["lookup"]["found"], NOTE in result["edits"]["notes"]) == ("final", True, True)
     assert_shows_a_running_clock(result["video"])
