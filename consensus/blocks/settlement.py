@@ -18,11 +18,11 @@ from consensus.blocks.checkpoint import (
     votes_per_mille,
 )
 from consensus.ids import NodeId
-from consensus.members.attestation import StorageLimits, attest, attested_credit
+from consensus.members.attestation import NO_WORK, StorageLimits, attest, attested_credit
 from consensus.members.report import unpack_statements, witnesses
 from consensus.members.tally import Credit, EpochCredits, Work, credit, sum_credits, usual_work
 from consensus.members.usual import confirmed_work, latest_confirmed
-from consensus.params import ACTIVE_EPOCHS, PER_MILLE, RULES_4, Params, usual_epochs
+from consensus.params import ACTIVE_EPOCHS, PER_MILLE, RULES_4, WITNESSES, Params, usual_epochs
 
 ONLINE_UPTIME: Final = 500
 """Under rules 4, a node owes votes and blocks only in an epoch with at least this uptime, in thousandths."""
@@ -62,7 +62,7 @@ def usual_work_at(params: Params, at: Checkpoint, nodes: Iterable[NodeId]) -> di
     """Return the usual work in MB of those nodes that have any, under the checkpoint's rules."""
     span = usual_epochs(params)
     if at.rules >= RULES_4:
-        return confirmed_work(at.tally, span, nodes)
+        return confirmed_work(at.tally, span, nodes, is_club=len(at.registry.members) <= WITNESSES)
     medians = usual_work(at.tally, span)
     return {node: medians[node] for node in nodes if medians.get(node)}
 
@@ -112,9 +112,9 @@ def _by_witnesses_on_duty(
     """Yield the credits of the epoch that starts at `at`, under rules 4."""
     registry = at.registry
     published = {NodeId(entity) for entity, epochs in before.led.items() if at.epoch in epochs}
-    nodes = sorted({*reports, *(published & registry.members.keys())})
+    nodes = {*reports, *(published & registry.members.keys())}
     if not nodes:
-        return
+        return  # after a long halt, hundreds of such epochs are settled at once
     drawn = {
         node: witnesses(spec.network, at.seed, at.epoch, node, registry.entities, registry.order) for node in nodes
     }
@@ -125,13 +125,8 @@ def _by_witnesses_on_duty(
     for node in nodes:
         attested = attest(drawn[node], stated.get(node, {}), on_duty, len(registry.members), spec.params.cap_mb)
         limits = StorageLimits(usual.get(node, 0), largest)
-        votes = vote_share(before, node)
-        if attested.is_thin and node in published:
-            made = attested_credit(
-                attested, limits, votes, _shown_by_blocks(spec.params, before, at.epoch, node, limits)
-            )
-        else:
-            made = attested_credit(attested, limits, votes)
+        shown = _shown_by_blocks(spec.params, before, at.epoch, node, limits) if node in published else NO_WORK
+        made = attested_credit(attested, limits, vote_share(before, node), shown)
         if made.epochs:
             yield node, made
 
@@ -140,5 +135,5 @@ def _shown_by_blocks(params: Params, before: Checkpoint, epoch: int, node: NodeI
     """Return a proposer's work in an epoch: the storage last confirmed, for the share of its turns that it took."""
     led = before.led[node].count(epoch)
     missed = before.misses.get(node, ()).count(epoch)
-    storage = min(limits.usual, latest_confirmed(before.tally, usual_epochs(params), node)) if limits.usual else 0
+    storage = min(limits.usual, latest_confirmed(before.tally, usual_epochs(params), node))
     return Work(storage, 0, PER_MILLE * led // (led + missed))

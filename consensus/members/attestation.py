@@ -19,7 +19,7 @@ from consensus.params import PER_MILLE, WITNESSES
 
 CARTEL_SHARE: Final = 5
 """The fairness bound covers an operator with up to a fifth of the nodes."""
-_NO_WORK: Final = Work(0, 0, 0)
+NO_WORK: Final = Work(0, 0, 0)
 
 
 class Attestation(NamedTuple):
@@ -60,7 +60,7 @@ def attest(
     drawn: Sequence[NodeId], stated: Mapping[int, Work], on_duty: Collection[NodeId], members: int, cap_mb: int
 ) -> Attestation:
     """Combine a node's statements, which are keyed by the position of their witness in `drawn`."""
-    works = [stated.get(index, _NO_WORK) for index, witness in enumerate(drawn) if witness in on_duty]
+    works = [stated.get(index, NO_WORK) for index, witness in enumerate(drawn) if witness in on_duty]
     amounts = [seen_mb(work, cap_mb) for work in works]
     half = max(1, (len(works) + 1) // 2)
     needed = confirmations_needed(len(drawn))
@@ -89,7 +89,7 @@ def attested_mb(attested: Attestation, limits: StorageLimits) -> int:
     return max(confirmed, min(attested.beyond_cartel, limits.largest_usual))
 
 
-def attested_credit(attested: Attestation, limits: StorageLimits, votes: int, unattended: Work = _NO_WORK) -> Credit:
+def attested_credit(attested: Attestation, limits: StorageLimits, votes: int, unattended: Work = NO_WORK) -> Credit:
     """Return a node's credit for an epoch. `votes` is the share of its due votes that were included, in thousandths.
 
     `unattended` is the work that the node's own blocks show. It counts only if its witnesses were too few: otherwise a

@@ -5,7 +5,8 @@ sixth highest confirmed value of the last day, which a machine reaches in eight 
 few witnesses share its hours, it has no such value, and a longer period with a higher count takes its place.
 
 An operator with a fifth of many nodes holds five of a node's nine witnesses in one epoch out of fifty. The counts are
-such that luck alone reaches each of them in fewer than one period out of 50,000.
+such that luck alone reaches each of them in fewer than one period out of 50,000. In a club all other
+members are witnesses, so there is no luck, and the second highest value counts.
 
 Source: docs/internals/protocol.md §4.
 """
@@ -20,19 +21,20 @@ from consensus.params import EPOCHS_PER_DAY
 
 USUAL_PERIODS: Final = ((1, 6), (3, 10), (14, 20))
 """Pairs of days, and of the confirmed epochs in them that establish usual work. The first that a node meets counts."""
+CONFIRMED_MIN: Final = 2
+"""The count in a club, and the least on a devnet, whose day has only a few epochs."""
 LATEST_REPORTS: Final = 3
 """The well-attended reports that must all show a loss of storage before it counts. One may be a failed transfer."""
 _SEARCH_COST: Final = 40
 """Searching an epoch for one node takes as long as reading this many of its entries."""
 
 
-def confirmed_work(tally: Tally, span: int, nodes: Iterable[bytes]) -> dict[bytes, int]:
+def confirmed_work(tally: Tally, span: int, nodes: Iterable[bytes], *, is_club: bool = False) -> dict[bytes, int]:
     """Return the usual work in MB of those nodes that have any. `span` is the number of epochs that stand for a day."""
     waiting = {node for node in nodes if node in tally.sums and tally.sums[node].witnessed}
     usual: dict[bytes, int] = {}
     for days, count in USUAL_PERIODS:
-        # A devnet's day has only a few epochs, but a single one could always be luck.
-        needed = max(2, count * span // EPOCHS_PER_DAY)
+        needed = CONFIRMED_MIN if is_club else max(CONFIRMED_MIN, count * span // EPOCHS_PER_DAY)
         usual |= _nth_highest(tally.epochs[-days * span :], waiting - usual.keys(), needed)
     return usual
 

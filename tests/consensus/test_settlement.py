@@ -18,7 +18,7 @@ from tests.consensus.worlds import NETWORK, ChainBuilder, named
 ALWAYS = range(24)
 DAY = range(9, 17)
 NIGHT = (21, 22, 23, 0, 1, 2, 3, 4)
-INCLUDER = bytes(32)
+INCLUDER, POOL = named(0), named(1)
 
 
 class Hours:
@@ -32,6 +32,7 @@ class Hours:
         self.lies = lambda witness, node, work: work
         self.misses = {}
         self.abstaining = set()
+        self.never_leading = set()
 
     def run(self, epochs, *, weekends=False):
         for _ in range(epochs):
@@ -47,7 +48,7 @@ class Hours:
                 at.final,
                 reports={(at.epoch, node): report for node in on if (report := self.report(at, node, on))},
                 votes={(at.epoch, node): at.final for node in on if node not in self.abstaining},
-                led=dict.fromkeys(on, 3),
+                led=dict.fromkeys([POOL, *(node for node in on if node not in self.never_leading)], 3),
                 misses=self.misses,
             )
             made = next_checkpoint(self.spec, self.recent, self.recent[0], happened, named(at.epoch), named(at.epoch))
@@ -77,6 +78,13 @@ def servers_and_laptops(**options):
 def test_servers_and_voting_laptops_earn_their_hours_only_under_rules_4():
     assert servers_and_laptops().run(72).earned(24) == [24, 24, 8, 8, 8]
     assert servers_and_laptops(rules_4_era=None).run(72).earned(24) == [0] * 5
+
+
+@pytest.mark.parametrize(("laptops", "expected"), [(7, (9, 24)), (8, (0, 0))])
+def test_two_hours_with_the_laptops_establish_the_servers_work_only_in_a_club(laptops, expected):
+    club = Hours(*[(1_000, ALWAYS)] * 2, *[(1_000, (9, 10))] * laptops).run(48)
+    usual = usual_work_at(MAINNET, club.recent[-1], club.nodes)
+    assert (len(usual), club.earned(24)[0]) == expected
 
 
 def test_weekends_cost_nobody_an_hour():
@@ -139,15 +147,40 @@ def test_vote_is_due_from_half_an_epoch_of_uptime():
         assert (vote_share(at, club.nodes[0]), vote_share(at, club.nodes[1])) == (share, 1_000)
 
 
-@pytest.mark.parametrize(("rules_4_era", "kept"), [(0, 7), (None, 24)])
+@pytest.mark.parametrize(("rules_4_era", "kept"), [(0, DAY[1:]), (None, ALWAYS)])
 def test_misses_count_only_in_hours_in_which_a_node_is_on(rules_4_era, kept):
     club = servers_and_laptops(rules_4_era=rules_4_era)
-    server, laptop, pool = club.nodes[0], club.nodes[2], named(1)
+    server, laptop = club.nodes[0], club.nodes[2]
     genesis = club.recent[0]
-    club.recent = [replace(genesis, registry=genesis.registry._replace(pools={pool: None}))]
-    club.misses = dict.fromkeys((server, laptop, pool), 1)
+    club.recent = [replace(genesis, registry=genesis.registry._replace(pools={POOL: None}))]
+    club.misses = dict.fromkeys((server, laptop, POOL), 1)
     misses = club.run(72).recent[-1].misses
-    assert [sum(24 <= epoch < 48 for epoch in misses[entity]) for entity in (server, laptop, pool)] == [24, kept, 24]
+    second_day = [[epoch - 24 for epoch in misses[one] if 24 <= epoch < 48] for one in (server, laptop, POOL)]
+    assert second_day == [[*ALWAYS], [*kept], [*ALWAYS]]
+
+
+def test_server_that_never_leads_earns_its_nights_only_through_a_witness():
+    club = servers_and_laptops()
+    club.never_leading = {club.nodes[0]}
+    assert club.run(72).earned(24)[0] == 24
+    club.lies = lambda witness, node, work: None if witness == club.nodes[1] else work
+    assert club.run(48).earned(24)[0] == 8
+
+
+def test_nobody_earns_from_a_few_witnesses_before_anyone_has_usual_work():
+    assert Hours(*[(1_000, ALWAYS)] * 2, *[(1_000, ())] * 3).run(12).earned(24) == [0] * 5
+
+
+@pytest.mark.parametrize(("rules_4_era", "epochs", "share"), [(None, 22, 0), (0, 22, 0), (0, 60, 0), (0, 9, 1_000)])
+def test_abstention_counts_from_the_first_settled_epoch_online(rules_4_era, epochs, share):
+    club = servers_and_laptops(rules_4_era=rules_4_era)
+    club.abstaining = {club.nodes[2]}
+    assert vote_share(club.run(epochs).recent[-1], club.nodes[2]) == share
+
+
+def test_earlier_rules_hold_a_laptops_nights_against_it():
+    club = servers_and_laptops(rules_4_era=None)
+    assert vote_share(club.run(48).recent[-1], club.nodes[2]) == 333
 
 
 def test_includer_earns_its_share_of_reports_but_not_of_unreported_nights():
