@@ -12,7 +12,7 @@ from netsim.peers.desktops import FOUND_LEAST
 from netsim.replicas.loss_estimate import weigh_loss
 from netsim.results.significance import LEVEL, at_least, describe_share, trials_needed
 from netsim.results.verdict import HELD, INCONCLUSIVE, MEASURED, NOT_JUDGED, VIOLATED, RateFinding
-from netsim.rewards.cases import LUCK, RATIOS, target
+from netsim.rewards.cases import LUCK, ratio_titles, target
 
 Runs: TypeAlias = Sequence[Mapping[str, Any]]
 Rows: TypeAlias = Sequence[Mapping[str, Any]]
@@ -132,10 +132,10 @@ def _describe_spread(rows: Rows) -> RateFinding:
     """State the median and the highest ratios. Each seed is another network, and a mean would hide the worst."""
     spreads = [
         f"{title} {median(ratios):.2f}, {max(ratios):.2f}"
-        for name, title in RATIOS.items()
+        for name, title in ratio_titles(rows).items()
         if (ratios := [row[name] for row in rows if row.get(name) is not None])
     ]
-    above = sum(row["share_slots"] > target(row["share_work"]) for row in rows)
+    above = sum(row["share_slots"] > row.get("allowed", target(row["share_work"])) for row in rows)
     return RateFinding(
         MEASURED,
         f"median and highest ratio of {_label(rows)}: {'; '.join(spreads) or 'not observed'}; "

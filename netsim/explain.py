@@ -143,6 +143,8 @@ _SAMPLES: Final[Mapping[str, str]] = {
     "at": '"10m"',
     "until": '"15m"',
     "name": '"west"',
+    "hours": '"Mon-Fri 09:00-18:00"',
+    "time_zone": '"Europe/Berlin"',
     "torn": '"half"',
     "node": "1",
     "nodes": "[2]",

@@ -259,6 +259,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "disk_chunks": "number of replicas that fit on each disk",
             "halt_d": "days for which the chain halts after the first year",
         },
+        faults={"hours": fault_types.Hours},
         has_signatures=False,
     ),
     "agreement": WorldKind(
@@ -338,6 +339,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         subjects.of_economy,
         evidence.of_economy,
         means={"share": "percentage of the work that the operator does"},
+        faults={"hours": fault_types.Hours},
         parameters=(*PARAMETERS,),
         has_signatures=False,
         leaves_tape=False,
@@ -388,7 +390,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         subjects.of_gossip_attack,
         evidence.of_gossip_attack,
         means={"rate": "messages per 100 s from all nodes together"},
-        faults={"slow": fault_types.Slow},
+        faults={"slow": fault_types.Slow, "hours": fault_types.Hours},
         travels=AnimatedItem("message", "messages", {Delivered: lambda fact: fact.message_id}, _intruders),
     ),
 }

@@ -15,23 +15,25 @@ A scenario file is TOML and extends a built-in scenario:
     at = "4m"               # or a number of milliseconds
 """
 
+import json
 import re
 import tomllib
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
 from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3
 from netsim.catalogue import DECIMAL_OPTIONS, MINUTE, SCENARIOS, SEEDS, Scenario, UnknownScenarioError, keys_of, named
-from netsim.consensus.scenarios import least_minutes, own_faults
-from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS
+from netsim.consensus.scenarios import least_minutes, own_faults, recovery_ms
+from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS, Hours
 from netsim.engine.faults import (
     InvalidPlanError,
     Plan,
     before_departures,
     describe_late_fault,
     expand,
+    hours_as_crashes,
     late_faults,
     parse,
     possible_counters,
@@ -99,7 +101,9 @@ def _is_tables(entries: object) -> bool:
 
 def _toml(kind: str, entry: Mapping[str, Any]) -> str:
     def spell(value: object) -> str:
-        return f'"{value}"' if isinstance(value, str) else str(list(value) if isinstance(value, tuple) else value)
+        if isinstance(value, str):
+            return json.dumps(value, ensure_ascii=False)
+        return str(list(value) if isinstance(value, tuple) else value)
 
     return f"[[{kind}]]\n" + "".join(f"{key} = {spell(value)}\n" for key, value in entry.items())
 
@@ -129,7 +133,13 @@ def recipe(
         raise UnknownScenarioError(
             f"{scenario.name} requires at least {-(-least // MINUTE)} minutes with these options: increase --minutes"
         )
-    plan = Plan((*own.faults, *more.faults))
+    # The checks at the end of a run need a quiet period, so open-ended hours stop before it.
+    quiet_ms = recovery_ms(scenario, chosen) if scenario.kind == "agreement" else scenario.settle_min * MINUTE
+    added = (
+        replace(fault, until=length - quiet_ms) if isinstance(fault, Hours) and not fault.until else fault
+        for fault in more.faults
+    )
+    plan = Plan((*own.faults, *added))
     if wrong := validate_plan(plan, nodes):
         raise InvalidPlanError("; ".join(wrong))
     _check_kinds_of_faults(scenario, plan)
@@ -157,7 +167,9 @@ def describe_plan(what: Recipe) -> dict[str, Any]:
     """Return all faults of a run as JSON data, with random faults drawn. `lucid-node devnet --faults` reads this."""
     scenario = named(what.scenario)
     plan = Plan((*(own_faults(what) if scenario.kind == "agreement" else ()), *what.plan.faults))
-    faults = sorted(expand(plan, what.seed, what.nodes).faults, key=lambda fault: fault.at)
+    faults = sorted(
+        hours_as_crashes(expand(plan, what.seed, what.nodes), what.nodes).faults, key=lambda fault: fault.at
+    )
     options = what.option_values()
     network = network_of(options, what.nodes)
     return {

@@ -83,6 +83,8 @@ def of_gossip_attack(stage: GossipAttackStage, recipe: Recipe) -> RunSubject:
     """Return the subject of a gossip attack."""
     world, observer = stage.world, stage.measures
     events = _faults(world, recipe.plan.faults)
+    if observer.part_time:
+        events["deliveries due at nodes that stayed on"] = observer.wanted
     if named(recipe.scenario).options["sybils"] or observer.sybils:
         events["messages dropped"] = sum(
             node.machine.dropped for node in world.nodes if isinstance(node.machine, Sybil)
@@ -114,10 +116,10 @@ def of_durability(stage: DurabilityStage, recipe: Recipe) -> RunSubject:
     return RunSubject(len(world.affected() | census.liars.keys()), events)
 
 
-def of_leases(stage: LeaseStage, _recipe: Recipe) -> RunSubject:
+def of_leases(stage: LeaseStage, recipe: Recipe) -> RunSubject:
     """Return the subject of a lease simulation. Disks that never fill would prove nothing."""
     counts = stage.counts
-    events = {
+    events = _faults(stage.world, recipe.plan.faults) | {
         "departed owners": counts["owners_departed"],
         "shortages of space": counts["reclaimed"] + counts["reclaimed_early"] + counts["unplaced"],
     }
@@ -162,6 +164,8 @@ def of_economy(stage: EconomyStage, recipe: Recipe) -> RunSubject:
             for case in stage.cases
             if isinstance(strategy := case.operators[-1].strategy, CheckedBehaviour)
         }
+    if stage.hours:
+        events["slots with a node outside its hours"] = stage.acts["slots with a node outside its hours"]
     identities = max((operator.identities for operator in tested), default=0)
     if recipe.scenario == "poot-split" and not recipe.behaviour:
         events["additional identities"] = identities - 1

@@ -9,7 +9,8 @@ from typing import Final
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, option_within
 from netsim.consensus.checks import LAG_EPOCHS
 from netsim.consensus.network import RosterRequest, SharedConsensusSetup
-from netsim.engine.fault_types import Crash, Cut, Fault, Gone, StepClock
+from netsim.engine.fault_types import Crash, Cut, Fault, Gone, Hours, StepClock
+from netsim.engine.hours import format_hours
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
 from netsim.network_rules import epoch_ms
@@ -30,17 +31,17 @@ def partition(name: str, at: int, for_ms: int, near: Sequence[int], far: Sequenc
 
 
 def nights(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """Return crashes that switch nodes off every day. A night that leaves no time to recover is omitted."""
-    night = option_within(options, "sleep_h", 1, DAY_HOURS - 1) * HOUR_MS
-    last = ms - LAG_EPOCHS * epoch_ms(options) - night
-    crashes = tuple(
-        Crash(node, at, night)
-        for node in range(option_within(options, "sleepers", 0, nodes))
-        for at in range((BEDTIME_HOUR + node * options["apart_h"]) % DAY_HOURS * HOUR_MS, last + 1, DAY_HOURS * HOUR_MS)
-    )
-    if options["sleepers"] and not crashes:
+    """Return hours that switch nodes off every day. A night that leaves no time to recover is omitted."""
+    night = option_within(options, "sleep_h", 1, DAY_HOURS - 1)
+    last = (ms - LAG_EPOCHS * epoch_ms(options)) // HOUR_MS - night
+    hours = []
+    for node in range(option_within(options, "sleepers", 0, nodes)):
+        if bedtimes := range((BEDTIME_HOUR + node * options["apart_h"]) % DAY_HOURS, last + 1, DAY_HOURS):
+            awake = format_hours(bedtimes[0] + night, DAY_HOURS - night)
+            hours.append(Hours(awake, (node,), at=bedtimes[0] * HOUR_MS, until=(bedtimes[-1] + night) * HOUR_MS))
+    if options["sleepers"] and not hours:
         raise UnknownScenarioError("the run ends before the first night is over: increase --minutes")
-    return crashes
+    return tuple(hours)
 
 
 def departure(_nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:

@@ -39,11 +39,12 @@ from netsim.engine.fault_types import (
     FetchCheckpoint,
     Gone,
     Heal,
+    Hours,
     Repair,
     Slow,
     StepClock,
 )
-from netsim.engine.faults import Plan, apply, before_departures
+from netsim.engine.faults import Plan, apply, before_departures, hours_by_node
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
@@ -171,12 +172,19 @@ def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
     """Return the faults that a consensus scenario adds to those in the recipe's plan."""
     options = recipe.option_values()
     faults = CONSENSUS_SCENARIOS[recipe.scenario].faults(recipe.nodes, recipe.duration_ms, options)
-    return before_departures(faults, recipe.plan)
+    stated = hours_by_node(recipe.plan, recipe.nodes)  # they take the place of a node's own hours
+    kept = (fault for fault in faults if not (isinstance(fault, Hours) and fault.nodes[0] in stated))
+    return before_departures(kept, recipe.plan)
 
 
 def least_minutes(options: Options) -> int:
     """Return the length of the shortest run in which finality can be judged."""
     return -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE)
+
+
+def recovery_ms(scenario: Scenario, options: Options) -> int:
+    """Return for how long all nodes must be on at the end of a run, so that finality can be required of them."""
+    return 0 if CONSENSUS_SCENARIOS[scenario.name].may_stall else (1 + LAG_EPOCHS) * epoch_ms(options)
 
 
 def is_only_faults(scenario: Scenario, options: Options) -> bool:
@@ -242,6 +250,8 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
         return AgreementStage(world, chronicle, checks)
     # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
     offline = round(10 * options.get("down", 0)) if society.spec.rules_2_era is not None else 0
+    if any(isinstance(fault, Hours) for fault in plan.faults):
+        offline = FILLED
     checks += [
         TimeForward(chronicle.epoch_ms),
         NoConflict(chronicle),

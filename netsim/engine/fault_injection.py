@@ -52,15 +52,41 @@ class DiskRots(NamedTuple):
 def crash(world: World, index: int, torn: str = "") -> None:
     """Kill a node, keeping only its persisted records. `torn` undoes ("lost") or truncates ("half") its last write."""
     node = world.nodes[index]
+    if node.is_asleep and node.resumes and not node.up:
+        node.resumes = False
+        _count_crash(world, index)
     if not node.up:
         return
     world.end(node)
     if torn and node.last_write is not None:
         _tear(node, torn)
         world.counts["torn writes"] += 1
+    _count_crash(world, index)
+    world.note(index, Crashed())
+
+
+def _count_crash(world: World, index: int) -> None:
     world.counts["crashes"] += 1
     world.affect("crashes", index)
-    world.note(index, Crashed())
+
+
+def switch_off(world: World, index: int) -> None:
+    """Kill a node at the end of its hours, and hold back whatever would start it."""
+    node = world.nodes[index]
+    node.is_asleep = True
+    if node.up:
+        node.resumes = True
+        crash(world, index)
+    elif not node.life and not node.gone:  # its first start has to wait
+        _count_crash(world, index)
+
+
+def switch_on(world: World, index: int) -> None:
+    """Start a node at the beginning of its hours, unless another fault keeps it down."""
+    node = world.nodes[index]
+    node.is_asleep = False
+    if node.resumes:
+        restart(world, index)
 
 
 def depart(world: World, index: int) -> None:

@@ -129,6 +129,17 @@ class Churn:
 
 
 @dataclass(frozen=True, slots=True)
+class Hours:
+    """Nodes are on only in these daily or weekly hours. Without `until`, that lasts as long as the run allows."""
+
+    hours: str
+    nodes: tuple[int, ...] = ()  # empty means all nodes
+    time_zone: str = "UTC"
+    at: int = 0
+    until: int = 0  # netsim.scenarios.recipe replaces 0
+
+
+@dataclass(frozen=True, slots=True)
 class Cut:
     """Traffic from sources to targets is blocked for for_ms, or until a heal fault with the same name."""
 
@@ -232,6 +243,7 @@ Fault: TypeAlias = (
     | MassRestart
     | Gone
     | Churn
+    | Hours
     | Cut
     | Heal
     | WrongClock
@@ -258,6 +270,7 @@ KINDS: Final[dict[str, type[Fault]]] = {
     "mass_restart": MassRestart,
     "gone": Gone,
     "churn": Churn,
+    "hours": Hours,
     "cut": Cut,
     "heal": Heal,
     "wrong_clock": WrongClock,
@@ -285,6 +298,7 @@ EVIDENCE: Final[dict[type, str]] = {
     MassRestart: "crashes",
     Gone: "crashes",
     Churn: "crashes",
+    Hours: "crashes",
     Cut: "cuts",
     Heal: "heals",
     WrongClock: "starts with a wrong clock",

@@ -9,12 +9,13 @@ fields of its class in netsim.engine.fault_types. A time is a duration with a un
     down_ms = 60_000
 
 `expand` turns random faults (`Churn`, `MassRestart`) into individual crashes, so that shrinking can remove them one by
-one.
+one. `Hours` take precedence over all other faults: nothing starts a node outside its hours.
 """
 
 import re
 import tomllib
 from argparse import ArgumentTypeError
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, Field, asdict, dataclass, fields, replace
@@ -41,6 +42,7 @@ from netsim.engine.fault_types import (
     FullDisk,
     Gone,
     Heal,
+    Hours,
     Join,
     Leave,
     MassRestart,
@@ -53,6 +55,7 @@ from netsim.engine.fault_types import (
     StepClock,
     WrongClock,
 )
+from netsim.engine.hours import off_times, read_week
 from netsim.engine.links import QUANTILE_BITS, exponential
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
@@ -169,6 +172,8 @@ def possible_counters(faults: Iterable[Fault]) -> set[str]:
         counters.add(EVIDENCE[type(fault)])
         if isinstance(fault, Crash | Restore | Repair | MassRestart | Churn) and fault.down_ms:
             counters |= {EVIDENCE[Crash], EVIDENCE[Restart]}
+        elif isinstance(fault, Hours):
+            counters.add(EVIDENCE[Restart])
         elif isinstance(fault, Cut) and fault.for_ms:
             counters.add(EVIDENCE[Heal])
     return counters
@@ -192,7 +197,44 @@ def validate_plan(plan: Plan, nodes: int) -> list[str]:
     wrong: list[str] = []
     for fault in plan.faults:
         wrong += (f"{_name(fault)}: {reason}" for reason in _validate_fault(fault, nodes))
-    return wrong or _find_contradictions(plan, nodes)
+    return wrong or _find_double_hours(plan, nodes) or _find_contradictions(plan, nodes)
+
+
+def hours_by_node(plan: Plan, nodes: int) -> dict[int, Hours]:
+    """Return the hours of each node that has any."""
+    return {node: fault for fault in plan.faults if isinstance(fault, Hours) for node in fault.nodes or range(nodes)}
+
+
+def _find_double_hours(plan: Plan, nodes: int) -> list[str]:
+    named = Counter(node for fault in plan.faults if isinstance(fault, Hours) for node in fault.nodes or range(nodes))
+    fix = 'name it once, and join its hours like "Mon-Fri 09:00-18:00, Sat 10:00-14:00"'
+    return [f"node {node} has hours twice: {fix}" for node, count in named.items() if count > 1][:1]
+
+
+def hours_as_crashes(expanded: Plan, nodes: int) -> Plan:
+    """Return an expanded plan with its hours as crashes, for a devnet. Overlapping outages of a node become one."""
+    hours = hours_by_node(expanded, nodes)
+    others = Plan(tuple(fault for fault in expanded.faults if not isinstance(fault, Hours)))
+    down = _outages(others)
+    faults = [fault for fault in others.faults if not (_is_plain_outage(fault) and _nodes_of(fault)[0] in hours)]
+    for node, fault in hours.items():
+        for start, end in _merge_periods([*off_times(fault), *down.get(node, ())]):
+            faults.append(Crash(node, start, 0 if end == inf else int(end) - start))
+    return Plan(tuple(faults))
+
+
+def _merge_periods(periods: Iterable[tuple[int, float]]) -> list[tuple[int, float]]:
+    merged: list[tuple[int, float]] = []
+    for start, end in sorted(periods):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(end, merged[-1][1])
+        else:
+            merged.append((start, end))
+    return merged
+
+
+def _is_plain_outage(fault: Fault) -> bool:
+    return isinstance(fault, Restart) or (isinstance(fault, Crash) and not fault.torn)
 
 
 def expand(plan: Plan, seed: int, nodes: int) -> Plan:
@@ -278,13 +320,30 @@ def apply(world: World, plan: Plan, nodes: int | None = None) -> Plan:
 
     Raise InvalidPlanError if it is invalid.
     """
-    expanded = expand(plan, world.seed, len(world.nodes) if nodes is None else nodes)
+    count = len(world.nodes) if nodes is None else nodes
+    expanded = expand(plan, world.seed, count)
     start = world.now
+    for node, hours in hours_by_node(plan, count).items():
+        keep_hours(world, start, node, hours)
     for fault in expanded.faults:
-        _schedule(world, start, fault)
+        if not isinstance(fault, Hours):
+            _schedule(world, start, fault)
     for node, at in _departures(plan).items():  # a scenario's own code restarts nodes too
         world.at(start + at, partial(fault_injection.depart, world, node))
     return expanded
+
+
+def keep_hours(world: World, start: int, node: int, hours: Hours) -> None:
+    """Switch a node off and on by its hours from now on. `start` is the start of the simulation."""
+    remaining = ((start + off, start + on) for off, on in off_times(hours) if start + on > world.now)
+
+    def schedule_next() -> None:
+        if not world.nodes[node].gone and (times := next(remaining, None)):
+            world.at(times[0], partial(fault_injection.switch_off, world, node))
+            world.at(times[1], partial(fault_injection.switch_on, world, node))
+            world.at(times[1], schedule_next)
+
+    schedule_next()
 
 
 def _schedule(world: World, start: int, fault: Fault) -> None:
@@ -369,7 +428,7 @@ def _end(fault: Fault) -> int:
             return at + for_ms
         case MassRestart(at, _, down_ms, spread_ms):
             return at + spread_ms + down_ms
-        case Churn(_, until):
+        case Churn(until=until) | Hours(until=until):
             return until
         case _:
             return fault.at
@@ -383,7 +442,7 @@ def _nodes_of(fault: Fault) -> tuple[int, ...]:
     match fault:
         case Gone(nodes) | Slow(nodes):
             return nodes
-        case Churn():
+        case Churn() | Hours():
             return fault.nodes
         case Cut(_, _, sources, targets):
             return (*sources, *targets)
@@ -443,12 +502,22 @@ def _validate_group_fault(fault: Fault) -> list[str]:
         case Churn(at, until, session_ms, down_ms):
             if until <= at or session_ms <= 0 or down_ms <= 0:
                 wrong.append("until must be after at, and session_ms and down_ms above 0")
+        case Hours():
+            wrong += _validate_hours(fault)
         case Cut(_, _, sources, targets, for_ms):
             if not sources or not targets or for_ms < 0:
                 wrong.append("sources and targets must not be empty, and for_ms not negative")
         case _:
             pass
     return wrong
+
+
+def _validate_hours(fault: Hours) -> list[str]:
+    try:
+        read_week(fault.hours, fault.time_zone)
+    except ValueError as error:
+        return [str(error)]
+    return [] if fault.until > fault.at else ["the hours end before they start: lower at, or raise until or --minutes"]
 
 
 def _find_contradictions(plan: Plan, nodes: int) -> list[str]:

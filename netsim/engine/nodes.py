@@ -75,6 +75,7 @@ class Node:
         "handle",
         "id",
         "index",
+        "is_asleep",
         "lag_ms",
         "last_write",
         "life",
@@ -85,6 +86,7 @@ class Node:
         "pipes",
         "records",
         "refused",
+        "resumes",
     )
 
     def __init__(self, index: int, node_id: NodeId, make: Make, net: Random) -> None:
@@ -98,6 +100,8 @@ class Node:
         self.life = 0  # the number of times it was started
         self.ended: int | None = None  # when it last stopped; None while it is running
         self.gone = False  # it has left permanently and cannot be restarted
+        self.is_asleep = False  # its hours keep it off
+        self.resumes = False  # it would be running if it were not asleep
         self.frozen = False
         self.backlog: list[Any] = []
         self.clock: Clock | None = None  # None while it matches the simulation time

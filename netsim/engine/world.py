@@ -401,8 +401,11 @@ class World:
     # Node lifecycle
 
     def start(self, node: Node) -> None:
-        """Start a stopped node from its records, unless it has left permanently."""
+        """Start a stopped node from its records, unless it has left permanently. Outside its hours, it starts later."""
         if node.up or node.gone:
+            return
+        node.resumes = node.is_asleep
+        if node.is_asleep:
             return
         node.ended = None
         node.life += 1
@@ -423,6 +426,7 @@ class World:
 
     def stop_node(self, index: int, reason: str) -> None:
         """Stop a node and report the reason, as a host does when it cannot continue."""
+        self.nodes[index].resumes = False
         if self.nodes[index].up:
             self.end(self.nodes[index])
             self.counts["nodes that stopped"] += 1

@@ -17,9 +17,10 @@ from netsim.catalogue import MINUTE, named
 from netsim.consensus import scenarios
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
+from netsim.engine.hours import DAY
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
-from netsim.forecast.groups import DAY, ClubDescription, outages
+from netsim.forecast.groups import ClubDescription, outages
 from netsim.forecast.parts import durability_options
 from netsim.network_rules import epoch_ms, params_from_options
 from netsim.replicas.census import DEPARTURE

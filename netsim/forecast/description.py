@@ -12,6 +12,7 @@ from consensus.replicas.terms import COPIES_MAX
 from netsim import network_rules
 from netsim.blocks import calls_of, chunks_of
 from netsim.catalogue import named
+from netsim.replicas.durability import AWAY_MAX
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
 from node.exits import UsageError
 from node.files.input_files import read_input
@@ -20,6 +21,7 @@ from node.overlay.replicas.custody import ReplicateLimits
 from node.text.value_parsers import decode_text
 
 DEFAULT_COPIES: Final = named("durability").options["copies"]
+AVAILABILITY_MIN: Final = 100 - AWAY_MAX
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
 ALIASES: Final = {"copies": "replicas", "departures": "departure", "replace_d": "replace_days", "disks": "disk_failure"}
 """The options of the durability scenario that a description accepts for its own keys."""
@@ -46,7 +48,7 @@ class NetworkDescription:
 
     nodes: Annotated[int, FieldRange(2, 100_000, "number of registered nodes")] = 100
     availability: Annotated[
-        float, FieldRange(50, 100, "percentage of the time that a node is online", has_decimals=True)
+        float, FieldRange(AVAILABILITY_MIN, 100, "percentage of the time that a node is online", has_decimals=True)
     ] = 95
     departure: Annotated[
         float, FieldRange(0, 90, "percentage of nodes that leave permanently each month", has_decimals=True)

@@ -1,13 +1,11 @@
 """A club's description: groups of nodes with their own hours, disks and lines, the choices to compare, and the targets.
 
-A schedule has one byte per minute from the start of a simulation, which is 1 while the node is online.
+The hours are schedules of netsim.engine.hours.
 """
 
-import re
 from argparse import ArgumentTypeError
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,25 +16,24 @@ from consensus.replicas.terms import COPIES_MAX
 from netsim.catalogue import MINUTE, UnknownScenarioError
 from netsim.consensus.checks import LAG_EPOCHS
 from netsim.engine.fault_types import Crash
+from netsim.engine.hours import ALWAYS, DAY, gaps, read_week
 from netsim.engine.seeds import derive
-from netsim.engine.world import EPOCH
 from netsim.forecast import description
-from netsim.forecast.description import FieldRange, NetworkDescription
+from netsim.forecast.description import AVAILABILITY_MIN, FieldRange, NetworkDescription
 from netsim.network_rules import epoch_ms
 from netsim.replicas.population import AWAY_MS, exponential
 from node.overlay.replicas.custody import HOUR_MS
-from node.sharing.policies.policy_hours import read_hours
-from node.text.value_parsers import display_name, time_zone, zone_rules
+from node.text.value_parsers import display_name, time_zone
 
-DAY: Final = 24 * 60
-"""One day in minutes."""
 MONTH_DAYS: Final = 365 / 12
 NODES_MAX: Final = 100
 USUAL_VOTERS: Final = (1, 2, 3, 4, 7)
 """The smallest numbers of voters with each guarantee of docs/reference/voters.md."""
 GROUP_NUMBERS: Final = {
     "nodes": FieldRange(1, NODES_MAX, "number of nodes in the group"),
-    "availability": FieldRange(50, 100, "percentage of its hours in which a node is online", has_decimals=True),
+    "availability": FieldRange(
+        AVAILABILITY_MIN, 100, "percentage of its hours that a node is online", has_decimals=True
+    ),
     "disk_gb": FieldRange(0, 100_000, "disk space that a node offers to the others, in GB"),
     "line_kb_s": FieldRange(1, 1_000_000, "bandwidth per node and direction, in kB/s"),
     "recorded_gb": FieldRange(0, 100_000, "GB that a node records each month", has_decimals=True),
@@ -138,8 +135,7 @@ class ClubDescription:
 def outages(schedules: Sequence[bytearray]) -> Iterator[Crash]:
     """Yield a fault for each time that a node is offline. A daemon restarts when its computer wakes."""
     for node, online in enumerate(schedules):
-        for gap in re.finditer(b"\0+", online):
-            yield Crash(node, gap.start() * MINUTE, len(gap[0]) * MINUTE)
+        yield from (Crash(node, start, end - start) for start, end in gaps(online))
 
 
 def read(path: Path) -> NetworkDescription | ClubDescription:
@@ -220,26 +216,8 @@ def _read_group(name: str, table: Mapping[str, Any], network: NetworkDescription
         table.get("recorded_gb", network.sessions / 100 * network.session_mb * 24 * MONTH_DAYS / 1_000),
         vote,
         zone,
-        _week(table.get("hours", "00:00-24:00"), zone),
+        read_week(table.get("hours", ALWAYS), str(table.get("time_zone", "UTC"))),
     )
-
-
-def _week(hours: object, zone: str) -> bytes:
-    """Return the schedule of a week, with the zone's offset at the start of a simulation. Raise ValueError."""
-    try:
-        windows = read_hours(hours)
-    except ValueError as error:
-        raise ValueError(f"hours: {error}".replace("`clock`", "time_zone")) from error
-    if not windows:
-        raise ValueError('hours is empty: write hours such as "08:00-23:00", or remove the line for nodes that stay on')
-    local = datetime.fromtimestamp(EPOCH / 1_000, UTC).astimezone(zone_rules(zone))
-    start = timedelta(days=local.weekday(), hours=local.hour, minutes=local.minute) // timedelta(minutes=1)
-    week = bytearray(7 * DAY)
-    for window in windows:
-        for day in (day for day in range(7) if window.days >> day & 1):
-            for minute in range((window.end - window.first) % DAY or DAY):
-                week[(day * DAY + window.first + minute - start) % len(week)] = 1
-    return bytes(week)
 
 
 def _contradictions(

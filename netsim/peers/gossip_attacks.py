@@ -20,8 +20,9 @@ from typing import Any, Final, NamedTuple
 from consensus.ids import NodeId
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share, keys_of
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
-from netsim.engine.fault_types import Slow
-from netsim.engine.faults import apply
+from netsim.engine.fault_types import Hours, Slow
+from netsim.engine.faults import apply, hours_by_node
+from netsim.engine.hours import off_times
 from netsim.engine.links import LinkModel
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
@@ -84,6 +85,8 @@ class AttackObserver:
         self.honest = honest
         self.sybils = sybils
         self.victim = victim
+        self.part_time: frozenset[NodeId] = frozenset()
+        """The nodes that are off for some of the run. Gossip keeps no messages for them, so none is expected there."""
         self.sent: dict[bytes, tuple[int, NodeId]] = {}
         self.got: Counter[bytes] = Counter()
         self._of_message: dict[bytes, list[int]] = {}
@@ -95,6 +98,8 @@ class AttackObserver:
         node = self.world.nodes[index].id
         if fact.author == node:
             self.sent[fact.message_id] = now, node
+            return
+        if node in self.part_time:
             return
         at, _ = self.sent[fact.message_id]
         self.got[fact.message_id] += 1
@@ -110,7 +115,7 @@ class AttackObserver:
         for message, (at, author) in self.sent.items():
             if (not of_victim or author == self.victim) and (not of_end or (at - self.begun) // WINDOW_MS == last):
                 waits += self._of_message.get(message, ())
-                waits += [self.world.now - at] * (len(self.honest) - 1 - self.got[message])
+                waits += [self.world.now - at] * (self._count_receivers(author) - self.got[message])
         return waits
 
     def _watch(self) -> None:
@@ -127,8 +132,11 @@ class AttackObserver:
 
     @property
     def wanted(self) -> int:
-        """The expected number of deliveries: each message to every honest node except its author."""
-        return len(self.sent) * (len(self.honest) - 1)
+        """The expected number of deliveries: each message to every honest node that stays on, but its author."""
+        return sum(self._count_receivers(author) for _, author in self.sent.values())
+
+    def _count_receivers(self, author: NodeId) -> int:
+        return len(self.honest) - len(self.part_time) - (author not in self.part_time)
 
     @property
     def lost(self) -> int:
@@ -211,8 +219,8 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
     """Build a gossip attack simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
     options = recipe.option_values()
     attack = ATTACKS[recipe.scenario]
-    if not all(isinstance(fault, Slow) for fault in recipe.plan.faults):
-        raise UnknownScenarioError(f"{recipe.scenario} accepts no faults other than slow connections")
+    if not all(isinstance(fault, Slow | Hours) for fault in recipe.plan.faults):
+        raise UnknownScenarioError(f"{recipe.scenario} accepts no faults other than slow connections and hours")
     least = attack.joins_ms + attack.turns_ms + WARM_UP_MS + COOL_DOWN_MS + MINUTE
     if recipe.duration_ms < least:
         raise UnknownScenarioError(
@@ -240,6 +248,8 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
         chosen = derive(recipe.seed, "dials", me).sample(others, min(DIALS, len(others)))
         kind = Flooder if options.get("flood") else Router
         timetable = Timetable(rng, chosen, world.now + attack.honest_ms, speaks * (me in publishers))
+        if world.now > hushed:  # its hours began late
+            timetable.hush(hushed)
         return kind(pairs[me], rng, verify, timetable)
 
     def intrude(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
@@ -249,12 +259,15 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
 
     world = World(recipe.seed, make, links_of(options), recorded=recorded)
     begun = world.now
+    hushed = begun + recipe.duration_ms - COOL_DOWN_MS
     ledger = AttackObserver(world, honest, frozenset(sybils), publishers[0])
+    hours = hours_by_node(recipe.plan, recipe.nodes)
+    ledger.part_time = frozenset(honest[node] for node, fault in hours.items() if off_times(fault))
     for node in honest:
         world.add(node, make, at=begun + derive(recipe.seed, "start", node).randrange(1_000))
     for node in sybils:
         world.add(node, intrude)
-    world.at(begun + recipe.duration_ms - COOL_DOWN_MS, lambda: _hush(world, publishers))
+    world.at(hushed, lambda: _hush(world, publishers))
     checks: list[Check] = [TimeForward(MINUTE), NothingLost(ledger, options["least"]), AttackTook(ledger)]
     if recipe.plan.faults:
         apply(world, recipe.plan, recipe.nodes)

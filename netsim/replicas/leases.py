@@ -20,6 +20,8 @@ from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
 from consensus.replicas.terms import COPIES_MAX, StorageTerms
 from netsim.engine.checks import Broken, Check, Report
+from netsim.engine.fault_types import Hours
+from netsim.engine.faults import hours_by_node, keep_hours
 from netsim.engine.nodes import Node
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
@@ -191,7 +193,9 @@ def daily_limits(terms: StorageTerms, disk_chunks: int, challenge_days: int) -> 
 class LeaseStage:
     """A lease simulation that is ready to run: the members' behaviour, with its metrics and checks."""
 
-    def __init__(self, network: LeaseNetwork, nodes: int, options: Mapping[str, int]) -> None:
+    def __init__(
+        self, network: LeaseNetwork, nodes: int, options: Mapping[str, int], hours: Mapping[int, Hours]
+    ) -> None:
         self.measures = network
         self.world = network.world
         self.options = options
@@ -199,8 +203,9 @@ class LeaseStage:
         self.samples: list[DiskUse] = []
         self.checks = [LeasesHonoured(network), RecordingsPlaced(self.counts)]
         self.broken: Broken | None = None
-        for _ in range(nodes):
-            network.add_node(is_holder=True)
+        self._hours: dict[int, Hours] = {}
+        for number in range(nodes):
+            self._add_holder(hours.get(number))
         self._traveller = network.add_node(is_holder=False)
         self._owners = deque(network.add_node(is_holder=False) for _ in range(options["owners"]))
         self._recordings: dict[NodeId, list[Digest]] = {}
@@ -232,8 +237,15 @@ class LeaseStage:
             self._owners.append(network.add_node(is_holder=False))
         while self.counts["holders_departed"] < _departures_by(day, len(network.holders), options["departures"]):
             self.counts["holders_departed"] += 1
-            network.depart(network.holders[0])
-            network.add_node(is_holder=True)
+            departing = network.holders[0]
+            network.depart(departing)
+            self._add_holder(self._hours.pop(departing.index, None))
+
+    def _add_holder(self, hours: Hours | None) -> None:
+        index = self.measures.add_node(is_holder=True).index
+        if hours is not None:
+            self._hours[index] = hours
+            keep_hours(self.world, self.measures.begun, index, hours)
 
     def _travel(self) -> None:
         period = self.options["lease_d"] or 2 * 365
@@ -306,7 +318,8 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> LeaseStage:
         raise InvalidOptionsError(f"{recipe.nodes} nodes cannot store {copies} copies: add nodes, or lower copies")
     if not options["disk_chunks"] or max(options["departures"], options["owners_leaving"]) >= 100:
         raise InvalidOptionsError("disk_chunks must be at least 1, and departures and owners_leaving below 100")
-    if recipe.plan.faults:
-        raise InvalidOptionsError("leases does not support faults: use the options departures and halt_d")
+    if not all(isinstance(fault, Hours) for fault in recipe.plan.faults):
+        raise InvalidOptionsError("leases supports no faults other than hours: use the options departures and halt_d")
     limits = daily_limits(StorageTerms(copies, options["lease_d"] or None), options["disk_chunks"], challenge_days=10)
-    return LeaseStage(LeaseNetwork(recipe.seed, limits, recorded), recipe.nodes, options)
+    hours = hours_by_node(recipe.plan, recipe.nodes)
+    return LeaseStage(LeaseNetwork(recipe.seed, limits, recorded), recipe.nodes, options, hours)

@@ -7,7 +7,8 @@ dishonest disks (netsim.replicas.adversaries). The liars are split evenly betwee
 
 Storage nodes are offline for `away` per cent of the time, for two hours on average. Each year, `disks` per cent of
 their disks fail and are replaced by empty ones, and `rot` per 10,000 replicas are damaged. A fault plan applies in
-addition. A node that it stops and never restarts counts as departed and is not replaced.
+addition. A node that it stops and never restarts counts as departed and is not replaced. A replacement
+keeps the hours of the node that it replaces.
 
 A shock makes each storage node depart with a probability of `shock_share` per cent. There are `shocks` of them a year.
 """
@@ -25,8 +26,8 @@ from consensus.ids import Digest, NodeId
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
 from netsim.engine import fault_injection
-from netsim.engine.fault_types import Crash
-from netsim.engine.faults import Plan, apply, restarts
+from netsim.engine.fault_types import Crash, Hours
+from netsim.engine.faults import Plan, apply, hours_by_node, keep_hours, restarts
 from netsim.engine.links import LinkModel
 from netsim.engine.nodes import Node
 from netsim.engine.seeds import derive
@@ -101,6 +102,7 @@ class Population:
         self.holders: dict[int, None] = {}
         self.returns: dict[int, list[int]] = {}
         """The scheduled restart times of each storage node."""
+        self._hours: dict[int, Hours] = {}
         self.offers: dict[int, int] = {}
         """The bytes that each storage node offers, if `share_disks` has limited them."""
         self.owners_repair = True
@@ -279,12 +281,16 @@ class Population:
             return
         self.depart(index)
         if self.replace_ms:
-            self.world.at(self.world.now + self.replace_ms, self._add_replacement)
+            self.world.at(self.world.now + self.replace_ms, partial(self._add_replacement, index))
         else:
-            self._add_replacement()
+            self._add_replacement(index)
 
-    def _add_replacement(self) -> None:
-        self._schedule_failures(self._add_holder())
+    def _add_replacement(self, departed: int) -> None:
+        index = self._add_holder()
+        self._schedule_failures(index)
+        if departed in self._hours:
+            self._hours[index] = self._hours.pop(departed)
+            keep_hours(self.world, self.census.begun, index, self._hours[index])
 
     def depart(self, index: int) -> None:
         """Remove a storage node permanently."""
@@ -354,6 +360,7 @@ class Population:
         """Schedule a fault plan for the initial storage nodes. Raise InvalidPlanError if it is invalid."""
         world = self.world
         expanded = apply(self.world, plan, nodes)
+        self._hours = hours_by_node(plan, nodes)
         for index, times in restarts(expanded).items():
             self.returns[index] = [world.now + at for at in times]
         for fault in expanded.faults:  # a node that is offline at the time of its permanent departure must not return
@@ -370,7 +377,8 @@ class Population:
             if one not in self.holders:
                 continue
             node = self.world.nodes[one]
-            if not node.up and not any(at > self.world.now for at in self.returns.get(one, ())):
+            is_due_back = node.resumes or any(at > self.world.now for at in self.returns.get(one, ()))
+            if not node.up and not is_due_back:
                 self.depart(one)
             else:
                 self.census.hide(one, is_hidden=not self._is_readable(node))

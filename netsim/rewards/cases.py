@@ -25,6 +25,8 @@ from blake3 import blake3
 from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share
+from netsim.engine.fault_types import Hours
+from netsim.engine.faults import hours_by_node
 from netsim.engine.replay import Recipe
 from netsim.network_rules import epoch_ms, network_of
 from netsim.results.significance import at_least
@@ -57,6 +59,9 @@ RATIOS: Final = {
     "steady_control_ratio": "steady state if honest",
 }
 """The fields of a row that compare the phases and the control, with their titles."""
+
+HOURS_RATIOS: Final = {"credit_ratio": "credit", "awake_ratio": "slots while others are on"}
+"""The fields that matter if nodes have hours, since one that stays on then gets the slots of those that sleep."""
 
 SPLITS: Final = (1, 2, 5, 10, 20, 50)
 CARTELS: Final = (5, 10, 20, 33)
@@ -137,6 +142,12 @@ class Share:
     """The share of real work that earned nothing because fewer than five of nine witnesses reported."""
     wash_paid: int
     digest: str
+    allowed: float = 1.0
+    """The share of the slots at the fairness bound, whether or not the bound applies."""
+    credit_ratio: float | None = None
+    """The share of the credit divided by the share of the work."""
+    awake_ratio: float | None = None
+    """With hours, the slots divided by those due for its share of the work of the nodes that were on."""
     startup_ratio: float | None = None
     startup_control_ratio: float | None = None
     steady_ratio: float | None = None
@@ -164,6 +175,11 @@ class Share:
 def target(share_work: float) -> float:
     """Return the largest share of the slots that docs/internals/protocol.md §5 allows for a share of the real work."""
     return 1.33 * share_work + 0.01
+
+
+def ratio_titles(rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    """Return the fields of some result rows by which their fairness is judged, with their titles."""
+    return RATIOS | (HOURS_RATIOS if any(row.get("awake_ratio") is not None for row in rows) else {})
 
 
 def gini(values: Sequence[int]) -> float:
@@ -197,6 +213,7 @@ class EconomyStage:
         self.startup_ends = max(STARTUP_EPOCHS * self.spec.hour_slots, 2 * self.begins)
         self.steady_needs = self.startup_ends + STEADY_EPOCHS * self.spec.hour_slots
         self.has_steady_state = self.slots >= self.steady_needs
+        self.hours = hours_by_node(recipe.plan, recipe.nodes)
         self.simulations = _with_controls(cases)
         self.controls: dict[Case, list[Share]] = {}
         self.rows: list[Share] = []
@@ -214,7 +231,7 @@ class EconomyStage:
         for case in self.simulations[self.played :]:
             spec = replace(self.spec, leader_rule=case.rule)
             eras = {"rules_2_era": self.network.rules_2_era, "rules_3_era": self.network.rules_3_era}
-            economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, **eras)
+            economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, hours=self.hours, **eras)
             phases: list[list[Share]] = []
             try:
                 for until in range(0, self.slots + spec.hour_slots, spec.hour_slots):
@@ -298,6 +315,22 @@ def _rows(case: Case, economy: Economy) -> list[Share]:
     return [_share(case, economy, name, frozenset(nodes)) for name, nodes in parts.items()]
 
 
+def _weigh_hours(economy: Economy, own: Nodes) -> tuple[float, float | None]:
+    """Return the allowed share of the slots, and the ratio in the slots in which others are on too.
+
+    The slots of a sleeping node go to the others, so in each slot only the work of the nodes that are on counts.
+    """
+    allowed = fair = led = 0.0
+    for asleep, blocks in economy.led_while_off.items():
+        awake = {one.node: economy.worked[one.node] for one in economy.identities if one.rig not in asleep}
+        share = sum(work for node, work in awake.items() if node in own) / max(1, sum(awake.values()))
+        allowed += blocks.total() * min(1.0, target(share))
+        if share < 1:
+            fair += blocks.total() * share
+            led += sum(blocks[node] for node in own)
+    return allowed / max(1, economy.led.total()), led / fair if fair else None
+
+
 def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
     nodes = [identity.node for identity in economy.identities]
     led, worked, earned = ([of[node] for node in nodes] for of in (economy.led, economy.worked, economy.earned))
@@ -308,7 +341,8 @@ def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
     share_slots = sum(economy.led[node] for node in own) / slots
     variance = share_slots * (1 - share_slots) or 1 / slots  # leading no slot, or all, is not a certain result
     judged = case.rule is LeaderRule.SORTITION and case.adversaries <= ADVERSARIES_MAX
-    allowed = target(share_work)
+    allowed, awake_ratio = _weigh_hours(economy, own) if economy.switched_on else (target(share_work), None)
+    share_credit = sum(economy.credited[node] for node in own) / max(1, economy.credited.total())
     bound = allowed if judged and allowed < 1 else None  # a bound of all slots cannot be exceeded
     return Share(
         strategy=name,
@@ -336,6 +370,9 @@ def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
         work_unwitnessed=economy.unwitnessed / work,
         wash_paid=economy.wash_paid,
         digest=economy.digest(),
+        allowed=allowed,
+        credit_ratio=share_credit / share_work if share_work else None,
+        awake_ratio=awake_ratio,
     )
 
 
@@ -485,12 +522,12 @@ def _with_behaviours(cases: Sequence[Case], file: str, source: bytes | None) -> 
 def stage(recipe: Recipe) -> EconomyStage:
     """Prepare the simulations of an economy scenario from a run's settings. Raise UnknownScenarioError if invalid."""
     options = recipe.option_values()
-    if recipe.plan.faults:
-        raise UnknownScenarioError(f"{recipe.scenario} does not simulate a network, so it accepts no faults")
+    if not all(isinstance(fault, Hours) for fault in recipe.plan.faults):
+        raise UnknownScenarioError(f"{recipe.scenario} does not simulate a network, so it accepts no faults but hours")
     if options.get("share", 0) >= 100:
         raise UnknownScenarioError(f"the option share is {options['share']}: must be a percentage below 100")
-    if options.get("stored_gb", 1) < 1 or options.get("away", 0) > 50:
-        raise UnknownScenarioError("the option stored_gb must be at least 1, and the option away at most 50 per cent")
+    if options.get("stored_gb", 1) < 1 or options.get("away", 0) >= 100:
+        raise UnknownScenarioError("the option stored_gb must be at least 1, and the option away below 100 per cent")
     if options.get("identities", 1) < 1:
         raise UnknownScenarioError("the option identities must be at least 1")
     if options["sessions"] * recipe.nodes > SESSIONS_MAX * 100:

@@ -6,14 +6,14 @@
 
 There are no frames, signatures or forks. Every node sees every block, and the VRF output is replaced by BLAKE3 of the
 proposer, slot and seed. Each modelling assumption is documented at its constant. All nodes are founders and separate
-entities, and the first is always online. Under rules 1 it is the fallback proposer. Under rules 2 every node is a voter
+entities. Under rules 1 the first is the fallback proposer. Under rules 2 every node is a voter
 and takes turns as one, which is the best case for an operator with many identities. Votes affect only who publishes.
 
 Source: docs/internals/protocol.md §4 to §8.
 """
 
-from collections import Counter, deque
-from collections.abc import Iterable, Sequence
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice, takewhile
 from math import exp
@@ -54,6 +54,8 @@ from consensus.rewards.reward import (
     reward,
     work_done,
 )
+from netsim.engine.fault_types import Hours
+from netsim.engine.hours import slots_on
 from netsim.engine.seeds import derive
 from netsim.rewards.operators import Operator, Persona, attendance, create_identities, work_of
 from netsim.rewards.strategies import HONEST, Collude, Strategy
@@ -96,8 +98,12 @@ class Economy:
         *,
         rules_2_era: int | None = None,
         rules_3_era: int | None = None,
+        hours: Mapping[int, Hours] | None = None,
     ) -> None:
-        """Create an economy. The first identity is the first founder, and `sessions` is the mean number per epoch."""
+        """Create an economy. The first identity is the first founder, and `sessions` is the mean number per epoch.
+
+        `hours` belong to computers, which are numbered in the order of their operators.
+        """
         self.seed = seed
         self.operators = operators
         self.params = params
@@ -108,6 +114,9 @@ class Economy:
         nodes = [identity.node for identity in self.identities]
         everything = [rig for operator in operators for rig in operator.rigs]
         self.up = [attendance(seed, number, one.up, slots + 1) for number, one in enumerate(everything)]
+        self.switched_on = {rig: slots_on(own, params.slot_ms, slots + 1) for rig, own in (hours or {}).items()}
+        for rig, on in self.switched_on.items():
+            self.up[rig] = bytearray(map(min, self.up[rig], on))
         for identity in self.identities:
             if 0 < (gone := operators[identity.operator].gone_epoch * params.hour_slots) <= slots:
                 self.up[identity.rig][gone:] = bytes(slots + 1 - gone)
@@ -131,11 +140,16 @@ class Economy:
         self.counted: Counter[bytes] = Counter()
         self.trace = blake3()
         self.minted = 0
-        # Totals by identity: slots, LUCID, misses and MB of real work.
+        # Totals by identity: slots, LUCID, misses, MB of real work and of credit, and votes.
         self.led: Counter[bytes] = Counter()
         self.earned: Counter[bytes] = Counter()
         self.misses: Counter[bytes] = Counter()
         self.worked: Counter[bytes] = Counter()
+        self.credited: Counter[bytes] = Counter()
+        self.votes_cast: Counter[bytes] = Counter()
+        self.epochs = 0
+        self.led_while_off: defaultdict[frozenset[int], Counter[bytes]] = defaultdict(Counter)
+        """The slots again, by the computers that were outside their hours at the time."""
         self.fallbacks = self.reports = self.reports_lost = self.wash_paid = 0
         self.acts: Counter[str] = Counter()
         """How often each strategy could act."""
@@ -159,8 +173,10 @@ class Economy:
 
     def reset_totals(self) -> None:
         """Count the results from the next slot on."""
-        for totals in (self.led, self.earned, self.misses, self.worked):
+        for totals in (self.led, self.earned, self.misses, self.worked, self.credited, self.votes_cast):
             totals.clear()
+        self.led_while_off.clear()
+        self.epochs = 0
         self.fallbacks = self.reports = self.reports_lost = self.wash_paid = self.unwitnessed = 0
 
     def digest(self) -> str:
@@ -179,6 +195,10 @@ class Economy:
         state = self.state
         happened = replace(state.happened, reports=self.included, misses=self.missed, led=self.counted, votes={})
         made = next_checkpoint(self.spec, state.recent, state.at_final, happened, state.seed, state.seed)
+        if self.counts:
+            self.epochs += 1
+            self.credited.update({node: credit.work for node, credit in made.tally.epochs[-1].entries()})
+            self.votes_cast.update(self.voted)
         kept = settled_epochs(self.params) + RECENT
         self.included, self.missed, self.counted = {}, Counter(), Counter()
         votes = {(epoch - 1, voter): made.final for voter in self.voted}
@@ -260,6 +280,7 @@ class Economy:
         self._close(slot)
         has_content = bool(self.pending or self.voting[slot] or self.closed[slot])
         self.acts["idle slots"] += not has_content
+        self.acts["slots with a node outside its hours"] += not all(on[slot] for on in self.switched_on.values())
         busy = has_content or must_publish(self.spec, self.state, slot)
         drawn = leaders(self.spec, self.state, slot)
         rank = self._rank(drawn) if busy else self._preempting_rank(drawn)
@@ -291,7 +312,7 @@ class Economy:
     def _fallback(self, slot: int) -> bytes | None:
         """Return the fallback proposer that publishes, or None if the slot stays empty."""
         if self.state.checkpoint.rules == RULES_1:
-            return self.server
+            return self.server if self.is_up(self.server) else None
         turns = fallback_proposers(self.spec, self.state.checkpoint, slot)
         turn = self._rank(turns)
         return turns[turn] if turn < len(turns) else None
@@ -406,6 +427,8 @@ class Economy:
         self.minted += amount
         if self.counts:
             self.led[publisher] += 1
+            asleep = frozenset(rig for rig, on in self.switched_on.items() if not on[slot])
+            self.led_while_off[asleep][publisher] += 1
             self.earned[publisher] += amount
             self.wash_paid += sum(one.owner.startswith(b"wash") for one in kept)
             self.fallbacks += rank == SERVER_RANK

@@ -11,7 +11,7 @@ from netsim.results.chart import Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryItem, SummaryTable, lines_of
 from netsim.results.run import Run, outcome
 from netsim.results.verdict import NO_SUBJECT, NOT_JUDGED, verdict_of
-from netsim.rewards.cases import RATIOS, EconomyStage, Share
+from netsim.rewards.cases import HOURS_RATIOS, RATIOS, EconomyStage, Share, ratio_titles
 
 MEANS: Final = ("server_share_blocks", "server_share_lucid", "gini_work", "gini_slots", "correlation", "ever_led")
 """The per-row metrics whose mean is reported for the whole run."""
@@ -51,7 +51,7 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
 def _shares(row: Share) -> dict[str, float | None]:
     """Return the metrics of a row by which runs are compared."""
     short = _short(row)
-    return {name: short[name] for name in ("share_work", "share_slots", "ratio", "share_lucid", *RATIOS)}
+    return {name: short[name] for name in ("share_work", "share_slots", "ratio", "share_lucid", *RATIOS, *HOURS_RATIOS)}
 
 
 def _short(row: Share) -> dict[str, Any]:
@@ -121,9 +121,10 @@ def _headline(numbers: Mapping[str, Any]) -> str:
 
 def _phase_table(rows: Sequence[Mapping[str, Any]]) -> SummaryTable:
     """Return each row's ratio during and after the start-up, beside that of its honest control."""
-    cells = [("ratio of", "rule", "n", *RATIOS.values())]
+    titles = ratio_titles(rows)
+    cells = [("ratio of", "rule", "n", *titles.values())]
     for row in rows:
-        ratios = ("not observed" if row[name] is None else f"{row[name]:.2f}" for name in RATIOS)
+        ratios = ("not observed" if row[name] is None else f"{row[name]:.2f}" for name in titles)
         cells.append((row["strategy"], row["rule"], f"{row['n']}", *ratios))
     return SummaryTable(cells, frozenset({0, 1}))
 

@@ -23,6 +23,7 @@ RELAYED: Final = 0.1
 SPREAD: Final = 1.0
 AWAY: Final = 0.05
 AWAY_MAX: Final = 0.5
+"""The longest share of downtime that is drawn, unless the median is higher."""
 AWAY_SLOTS: Final = 60
 """The mean duration of a computer's downtime, in slots."""
 
@@ -75,7 +76,7 @@ def rig(rng: Random, stored_mb: int = STORED_MB, away: float = AWAY) -> Rig:
     """Sample a typical computer with the given median storage and downtime."""
     storage = int(stored_mb * rng.lognormvariate(0, SPREAD))
     relay = int(storage * RELAYED * rng.lognormvariate(0, SPREAD))
-    gone = min(AWAY_MAX, away * exp(rng.gauss(0, SPREAD)))
+    gone = min(AWAY_MAX if away <= AWAY_MAX else (1 + away) / 2, away * exp(rng.gauss(0, SPREAD)))
     return Rig(storage, relay, PER_MILLE - int(PER_MILLE * gone))
 
 

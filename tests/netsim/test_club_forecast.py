@@ -15,10 +15,11 @@ import pytest
 from netsim import whatif
 from netsim.__main__ import main
 from netsim.catalogue import UnknownScenarioError
+from netsim.engine.hours import DAY
 from netsim.engine.world import EPOCH
 from netsim.forecast import choices, choices_report
 from netsim.forecast.club_runs import EPOCH_SLOTS, ClubStorage, choose_voters, count_quorum, simulate_finality
-from netsim.forecast.groups import DAY, EXAMPLE, MONTH_DAYS, ClubDescription, outages, read
+from netsim.forecast.groups import EXAMPLE, MONTH_DAYS, ClubDescription, outages, read
 from netsim.replicas.population import DAY_MS
 from node.alerts.rules import RULES
 from node.cli import parser

@@ -65,10 +65,8 @@ def test_example_matches_scenario_and_its_faults_can_be_uncommented(scenario: Sc
     assert kinds == [*KINDS[scenario.kind].faults.values()]
 
 
-@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if not kind.faults])
-def test_kind_without_fault_support_rejects_faults(
-    kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if "crash" not in kind.faults])
+def test_kind_without_crashes_rejects_them(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     name = next(one.name for one in SCENARIOS.values() if one.kind == kind)
     (tmp_path / "mine.toml").write_text(f'base = "{name}"\n[[faults.crash]]\nnode = 1\nat = 60000\n')
     assert main(["run", str(tmp_path / "mine.toml")]) == 2

@@ -20,6 +20,7 @@ from netsim.engine.fault_types import (
     FullDisk,
     Gone,
     Heal,
+    Hours,
     Join,
     MassRestart,
     Restart,
@@ -175,7 +176,7 @@ def test_every_fault_happens_on_schedule() -> None:
         Heal("y", 200), MassRestart(300, 1000, 50), Churn(1000, 100_000, 5000, 5000), Gone((0,), 200_000),
         Slow((2, 3), 100, 500, 100), Restore(1, 160_000, 100),
     ]  # fmt: skip
-    assert {*map(type, faults), *OF_CHUNKS, *OF_CONSENSUS} == {*KINDS.values()}
+    assert {*map(type, faults), *OF_CHUNKS, *OF_CONSENSUS, Hours} == {*KINDS.values()}
     stage = Stage(NODES)
     apply(stage.world, Plan(tuple(faults)))
     nodes, circuits = stage.world.nodes, stage.world.circuits
