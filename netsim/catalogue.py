@@ -11,6 +11,7 @@ from typing import Final
 
 from consensus.errors import LucidError
 from consensus.params import MAINNET
+from consensus.rewards.reward import OWNER_EPOCHS, OWNER_SESSIONS
 from consensus.signing import KeyPair
 from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Gone
 from netsim.engine.links import LOSSY, TOR, LinkModel
@@ -219,7 +220,8 @@ _COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200, "latency_ms": T
 _SIEGE: Final = {"sybils": 400, "links": 100, "rate": 200, "latency_ms": 25, "spread": 0, "least": 1_000, "flood": 0}
 _RULES: Final = {"rules": DEFAULT_RULES, "adoption_era": 0, "rules_3_era": 0}
 _AGREE: Final = {"latency_ms": TOR.latency_ms, **_RULES}
-_ECONOMY: Final = {"sessions": 60, **_RULES}
+_ECONOMY: Final = {"sessions": 100 * OWNER_SESSIONS // OWNER_EPOCHS, **_RULES}
+"""By default each node closes as many sessions as can earn a reward."""
 _SHORT_ERAS: Final = {"hour_slots": 3, "era_hours": 3, "report_slots": 6, "voter_hours": 0}
 """The shortest epochs and eras, and no waiting time for newcomers, so that voters change within a short run."""
 

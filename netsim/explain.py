@@ -64,7 +64,7 @@ OPTIONS: Final[Mapping[str, str]] = {
     "rule": PARAMETERS["leader_rule"],
     "rules": "version of the consensus rules, 1, 2 or 3",
     "rules_3_era": "era in which a network under earlier rules adopts rules 3 (0: never)",
-    "sessions": "sessions closed per epoch and 100 nodes",
+    "sessions": "sessions closed per epoch and 100 nodes; two a day of each node earn a reward",
     "shock_share": "probability in per cent that a shock destroys a storage node",
     "shocks": "correlated losses per year, each of which destroys many storage nodes at once",
     "skew": "clock error in seconds",

@@ -75,9 +75,6 @@ SESSION_MB: Final = 60.0
 SESSION_SPREAD: Final = 1.0
 """Session sizes are log-normal with a median of 60 MB. No two sessions share data."""
 
-OWNERS: Final = 48
-"""The number of owners for each session per epoch, so that an owner closes a session every second day."""
-
 HOLDERS_ASKED: Final = 32
 """The maximum number of nodes that are asked to store a session."""
 
@@ -370,7 +367,7 @@ class Economy:
         """Generate the sessions closed in a slot, each stored by three online entities if there are enough."""
         rng = derive(self.seed, "sessions", slot)
         holders = derive(self.seed, "holders", slot)
-        owners = max(1, int(OWNERS * self.sessions))
+        owners = len(self.up)  # one for each computer, so that the limit per owner applies to any load
         made = []
         for turn in range(_poisson(rng, self.sessions / self.params.hour_slots)):
             size = int(MB * SESSION_MB * rng.lognormvariate(0, SESSION_SPREAD))

@@ -9,6 +9,7 @@ import pytest
 
 from consensus.ids import NodeId
 from consensus.params import MAINNET, STATE_EPOCHS, LeaderRule, settled_epochs
+from consensus.rewards import reward
 from consensus.rewards.reward import IDLE
 from netsim.__main__ import main
 from netsim.engine.faults import Plan
@@ -226,8 +227,9 @@ def test_exceeding_target_is_a_breach_only_if_significant() -> None:
     assert longer.margin < row.margin
 
 
-def test_sessions_without_enough_storage_nodes_earn_nothing() -> None:
+def test_sessions_without_enough_storage_nodes_earn_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """With two machines no session gets three storage nodes, so blocks mint as much as blocks without sessions."""
+    monkeypatch.setattr(reward, "OWNER_SESSIONS", 10_000)  # a bonus needs several sessions in one slot
     results = {}
     for count in (2, 3, 6):
         operators = [Operator(f"{number}", (Rig(50_000, 5_000, 1_000),)) for number in range(count)]
@@ -238,8 +240,16 @@ def test_sessions_without_enough_storage_nodes_earn_nothing() -> None:
     assert results[3] == pytest.approx(results[6], rel=0.5)
 
 
+def test_no_load_counts_more_sessions_than_the_rules_allow_its_nodes() -> None:
+    assert 1.5 < 24 * named("poot-baseline").options["sessions"] / 100 <= reward.OWNER_SESSIONS
+    operators = [Operator(f"{number}", (Rig(50_000, 5_000, 1_000),)) for number in range(5)]
+    economy = Economy(1, operators, MAINNET, 800, 60, rules_2_era=0)
+    economy.run(800)
+    assert len(economy.paid) == 5 * reward.OWNER_SESSIONS
+
+
 def test_idle_slots_go_to_the_founder_under_rules_1_and_follow_work_under_rules_2() -> None:
-    old, new = (rows("poot-split", 4, 3 * DAY, share=20, n=2, rules=rules)[0] for rules in (1, 2))
+    old, new = (rows("poot-split", 4, 3 * DAY, share=20, n=2, sessions=60, rules=rules)[0] for rules in (1, 2))
     assert old.fallbacks > old.slots / 2
     assert new.fallbacks < new.slots / 30
     assert old.server_share_blocks > old.fallbacks / old.slots
