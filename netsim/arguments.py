@@ -172,7 +172,7 @@ def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
         "--behaviour",
         "--behavior",
         metavar="FILE",
-        help="run this Python file and test its strategies in a poot-* scenario; use only a file that you trust",
+        help="run this Python file's behaviour in a reward or consensus scenario; use only a file that you trust",
     )
     command.add_argument("--seed", type=int, metavar="S", help="random seed (default: 1)")
     command.add_argument(

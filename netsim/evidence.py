@@ -74,6 +74,8 @@ def of_agreement(runs: Runs) -> list[RateFinding]:
     if any(run["checkpoints_overdue"] == 1 and run["scenario"] != "club-life" for run in runs):
         sentence = "finality was behind at the end, too briefly to tell whether it returns: raise --minutes"
         findings.append(RateFinding(INCONCLUSIVE, sentence))
+    if adversary := runs[0].get("adversary"):
+        findings.append(RateFinding(MEASURED, f"no invariant limits the share of the blocks of {adversary['name']}"))
     return findings
 
 

@@ -128,6 +128,12 @@ def _downtime_counters(recipe: Recipe) -> set[str]:
     return {"crashes", "restarts"} if dict(recipe.options)["away"] else set()
 
 
+def _play_agreement(stage: scenarios.AgreementStage, duration_ms: int, as_lines: bool) -> None:
+    KeyMetric("finality lag in epochs", scenarios.AgreementStage.behind).play(stage, duration_ms, as_lines)
+    if stage.adversary and stage.adversary.mistake:  # the engine takes any exception for a bug in the node
+        raise stage.adversary.mistake
+
+
 def _faults_except(*omitted: type[fault_types.Fault]) -> dict[str, type[fault_types.Fault]]:
     return {name: fault for name, fault in fault_types.KINDS.items() if fault not in omitted}
 
@@ -264,7 +270,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
     ),
     "agreement": WorldKind(
         lambda recipe, recorded, asked: scenarios.stage(recipe, recorded, real_signatures=asked.real_signatures),
-        KeyMetric("finality lag in epochs", scenarios.AgreementStage.behind).play,
+        _play_agreement,
         trials_report,
         Model(
             (

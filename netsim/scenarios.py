@@ -177,7 +177,7 @@ def describe_plan(what: Recipe) -> dict[str, Any]:
         "nodes": what.nodes,
         "duration_ms": what.duration_ms,
         "faults": [{"kind": table_of(fault), **asdict(fault)} for fault in faults if fault.at <= what.duration_ms],
-        "is_whole_scenario": KINDS[scenario.kind].is_only_faults(scenario, options),
+        "is_whole_scenario": KINDS[scenario.kind].is_only_faults(scenario, options) and not what.behaviour,
         "founders": network.voters,
         "parameters": network.to_json()["parameters"],
         "network_spec": KINDS[scenario.kind].network_spec(what),

@@ -137,6 +137,8 @@ def of_agreement(stage: AgreementStage, recipe: Recipe) -> RunSubject:
     events = _faults(world, planned, *named(recipe.scenario).needs)
     affected = world.affected() | observer.crooked
     affected |= {world.by_id[node].index for node in (*society.arrivals, *(one.node for one in society.requests))}
+    if stage.adversary:
+        events[f"dishonest decisions of {stage.adversary.name}"] = stage.adversary.deviations
     if "crooked" in options:
         events["proven equivocations"] = len(observer.crooked.intersection(observer.expelled()))
     if options.get("lies_from") or recipe.scenario == "club-liar":

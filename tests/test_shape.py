@@ -185,7 +185,7 @@ SUPERVISING: Final = (
     "node/sessions/recording/record.py",  # no failure of a shared desktop's host may prevent the sealing
     "node/sessions/timestamps/stamper.py",  # no failure of a timestamp may end a recording
     "netsim/engine/world.py",
-    "netsim/rewards/behaviours.py",  # a designer's own code can fail in any way
+    "netsim/behaviour_files.py",  # a designer's own code can fail in any way
     "node/upkeep/scheduler.py",
 )
 """The modules that may catch every exception, because they turn failures into error messages."""

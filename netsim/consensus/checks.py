@@ -103,12 +103,13 @@ class NobodyFaulted(Check):
 class CrookedCaught(Check):
     """Checks that every equivocating node is expelled by the end."""
 
-    def __init__(self, chronicle: ConsensusObserver) -> None:
+    def __init__(self, chronicle: ConsensusObserver, equivocators: frozenset[int]) -> None:
         self.chronicle = chronicle
+        self.equivocators = equivocators
 
     def end(self, world: World, report: Report) -> None:
         """Compare the equivocating nodes with the expelled ones."""
         del world
-        missing = {*self.chronicle.crooked} - {*self.chronicle.expelled()}
+        missing = self.equivocators - {*self.chronicle.expelled()}
         if missing:
             report(min(missing), f"{len(missing)} equivocating nodes were not expelled")

@@ -30,7 +30,7 @@ class Equivocator(ConsensusOnlyNode):
         """Convert consensus output to actions, sending two versions of each of this node's own votes and blocks."""
         done: list[machine.Action] = []
         for action in out:
-            other = self._other(action) if isinstance(action, Announce) else None
+            other = conflicting_record(self, action) if isinstance(action, Announce) else None
             if other is None or not isinstance(action, Announce):
                 done += super().to_actions([action])
                 continue
@@ -39,36 +39,35 @@ class Equivocator(ConsensusOnlyNode):
                 done.append(machine.Send(peer, machine.Channel.GOSSIP, tag + (action.data if index % 2 else other)))
         return done
 
-    def _other(self, one: Announce) -> bytes | None:
-        """Return a record that conflicts with this node's own announcement, or None if there is no such record."""
-        network = self.society.spec.network
-        if one.topic == Topic.VOTES:
-            vote = read_vote(one.data).vote
-            keys = self.society.keys.get(self.participant.next()[0].checkpoint.key_of.get(vote.voter, b""))
-            if vote.voter != self.me or keys is None:
-                return None
-            return pack(
-                sign_vote(
-                    replace(vote, head=vote.target if vote.head != vote.target else Digest(bytes(32))),
-                    keys.signing,
-                    network,
-                )
+
+def conflicting_record(node: ConsensusOnlyNode, one: Announce) -> bytes | None:
+    """Return a record that conflicts with a node's own announcement, or None if there is no such record."""
+    network = node.society.spec.network
+    if one.topic == Topic.VOTES:
+        vote = read_vote(one.data).vote
+        keys = node.society.keys.get(node.participant.next()[0].checkpoint.key_of.get(vote.voter, b""))
+        if vote.voter != node.me or keys is None:
+            return None
+        return pack(
+            sign_vote(
+                replace(vote, head=vote.target if vote.head != vote.target else Digest(bytes(32))),
+                keys.signing,
+                network,
             )
-        if one.topic == Topic.BLOCKS:
-            block = read_block(one.data)
-            member = self.participant.next()[0].checkpoint.registry.members.get(self.me)
-            if block.header.entity != self.me or member is None:
-                return None
-            body = BlockBody() if block.body != BlockBody() else replace(block.body, uncles=())
-            header = replace(block.header, body=body_digest(body))
-            if header == block.header:
-                return None
-            return pack(
-                replace(
-                    block, signed=sign_header(header, self.society.keys[member.era_key].signing, network), body=body
-                )
-            )
-        return None
+        )
+    if one.topic == Topic.BLOCKS:
+        block = read_block(one.data)
+        member = node.participant.next()[0].checkpoint.registry.members.get(node.me)
+        if block.header.entity != node.me or member is None:
+            return None
+        body = BlockBody() if block.body != BlockBody() else replace(block.body, uncles=())
+        header = replace(block.header, body=body_digest(body))
+        if header == block.header:
+            return None
+        return pack(
+            replace(block, signed=sign_header(header, node.society.keys[member.era_key].signing, network), body=body)
+        )
+    return None
 
 
 class PartitionSpan(NamedTuple):

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from consensus.params import SERVER_RANK
 from netsim.consensus.observer import USUAL_LAG, ConsensusObserver
-from netsim.consensus.scenarios import AgreementStage
+from netsim.consensus.scenarios import AgreementStage, stored_mb
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.lines import lines_of
 from netsim.results.run import Run, common_fields, outcome
@@ -22,8 +22,25 @@ def result(stage: AgreementStage, run: Run) -> dict[str, Any]:
     return {
         **common_fields(run, world, chronicle.begun, stage.broken),
         **chronicle.numbers(),
+        "adversary": _describe_adversary(stage, run),
         "network": dict(sorted(world.counts.items())),
         "command": run.command,
+    }
+
+
+def _describe_adversary(stage: AgreementStage, run: Run) -> dict[str, Any] | None:
+    """Return a designer's adversary with its shares of the blocks and of the storage, if the run has one."""
+    if stage.adversary is None:
+        return None
+    nodes = sorted(stage.adversary.nodes)
+    own = {stage.measures.society.ids[node] for node in nodes}
+    chain = stage.measures.canonical()
+    stored = [stored_mb(run.recipe, node) for node in range(run.recipe.nodes)]
+    return {
+        "name": stage.adversary.name,
+        "nodes": ", ".join(map(str, nodes)),
+        "share_blocks": round(sum(block.entity in own for block in chain) / max(1, len(chain)), 4),
+        "share_storage": round(sum(stored[node] for node in nodes) / sum(stored), 4),
     }
 
 
@@ -164,6 +181,11 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
     if len({*numbers["voters"].values()}) > 1:
         lines.append(
             "voters: {first} at first, {last} at the end, never fewer than {least}".format(**numbers["voters"])
+        )
+    if adversary := numbers.get("adversary"):
+        lines.append(
+            f"{adversary['name']} on node(s) {adversary['nodes']}: {100 * adversary['share_blocks']:.1f} % of the "
+            f"blocks for {100 * adversary['share_storage']:.1f} % of the storage"
         )
     if numbers["expelled"]:
         lines.append(f"expelled: nodes {', '.join(map(str, numbers['expelled']))}")

@@ -21,6 +21,7 @@ from consensus.members.tally import Work
 from consensus.params import RULES_2
 from netsim.catalogue import MINUTE, Options, Scenario, UnknownScenarioError, count_share
 from netsim.consensus import clubs
+from netsim.consensus.behaviours import AdversaryNode, CheckedAdversary
 from netsim.consensus.checkpoints import CheckpointFetcher, KeepsHistory
 from netsim.consensus.checks import FILLED, LAG_EPOCHS, CrookedCaught, Filled, Finalises, NobodyFaulted, NoConflict
 from netsim.consensus.equivocators import Equivocator, PartitionSpan, TwoFacedVoter
@@ -157,10 +158,13 @@ CONSENSUS_SCENARIOS: Final[Mapping[str, ConsensusScenario]] = {
 class AgreementStage:
     """A consensus simulation that is ready to run, with its metrics and checks."""
 
-    def __init__(self, world: World, chronicle: ConsensusObserver, checks: Sequence[Check]) -> None:
+    def __init__(
+        self, world: World, chronicle: ConsensusObserver, checks: Sequence[Check], adversary: CheckedAdversary | None
+    ) -> None:
         self.world = world
         self.measures = chronicle
         self.checks = checks
+        self.adversary = adversary
         self.broken: Broken | None = None
 
     def behind(self) -> float:
@@ -180,6 +184,11 @@ def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
 def least_minutes(options: Options) -> int:
     """Return the length of the shortest run in which finality can be judged."""
     return -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE)
+
+
+def stored_mb(recipe: Recipe, node: int) -> int:
+    """Return the MB that a node stores for the others."""
+    return derive(recipe.seed, "work", node).randrange(100, 1_000_000)
 
 
 def recovery_ms(scenario: Scenario, options: Options) -> int:
@@ -218,16 +227,19 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
     plan = Plan((*own_faults(recipe), *recipe.plan.faults))
     crooked = frozenset(range(nodes - count_share(nodes, "crooked", options.get("crooked", 0)), nodes))
     two_faced = frozenset({founders - 1} if options.get("lies_from") else ())
+    adversary = CheckedAdversary(recipe, founders, crooked | two_faced) if recipe.behaviour else None
+    designed = adversary.nodes if adversary else frozenset()
     number = {node: index for index, node in enumerate(society.ids)}
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
         index = number[me]
-        stored = derive(recipe.seed, "work", index).randrange(100, 1_000_000)
-        work = Work(stored, 0, 1_000) if options.get("reports", 1) else None
+        work = Work(stored_mb(recipe, index), 0, 1_000) if options.get("reports", 1) else None
         clock_rng = rng if options.get("clock_check", 1) else None
 
         def build(rows: Mapping[Any, bytes]) -> ConsensusOnlyNode:
             own = erasable.open(index) if sitting.erases_keys else None
+            if adversary and index in designed:
+                return AdversaryNode(adversary, society, index, rows, work, clock_rng, own)
             return (Equivocator if index in crooked else ConsensusOnlyNode)(society, index, rows, work, clock_rng, own)
 
         if index in two_faced:
@@ -235,7 +247,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
         return build(records)
 
     world = World(recipe.seed, make, _links(sitting, options), recorded=recorded)
-    chronicle = ConsensusObserver(world, society, crooked | two_faced)
+    chronicle = ConsensusObserver(world, society, crooked | two_faced | designed)
     erasable = ErasableKeys(world, society)
     life = ClubLife(world, society, plan)
     for node in society.ids:
@@ -247,7 +259,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
     checks = _add_repairs(chronicle, plan)
     if sitting.may_stall:
         checks += _life_checks(chronicle, life, is_strict=bool(options["strict"]))
-        return AgreementStage(world, chronicle, checks)
+        return AgreementStage(world, chronicle, checks, adversary)
     # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
     offline = round(10 * options.get("down", 0)) if society.spec.rules_2_era is not None else 0
     if any(isinstance(fault, Hours) for fault in plan.faults):
@@ -260,10 +272,10 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
         Filled(chronicle, max(0, sitting.filled - offline)),
     ]
     if crooked:
-        checks.append(CrookedCaught(chronicle))
+        checks.append(CrookedCaught(chronicle, crooked | two_faced))
     if plan.faults:
         checks.append(FaultsTook(plan))
-    return AgreementStage(world, chronicle, checks)
+    return AgreementStage(world, chronicle, checks, adversary)
 
 
 def _add_repairs(observer: ConsensusObserver, plan: Plan) -> list[Check]:

@@ -24,13 +24,14 @@ from blake3 import blake3
 
 from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
+from netsim.behaviour_files import load_behaviours
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share
 from netsim.engine.fault_types import Hours
 from netsim.engine.faults import hours_by_node
 from netsim.engine.replay import Recipe
 from netsim.network_rules import epoch_ms, network_of
 from netsim.results.significance import at_least
-from netsim.rewards.behaviours import CheckedBehaviour, load_behaviours
+from netsim.rewards.behaviours import CheckedBehaviour
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rig_with_rate, rigs, share_of
 from netsim.rewards.strategies import HONEST, Censor, Collude, Overclaim, Preempt, Strategy, Withhold
@@ -511,7 +512,7 @@ def _with_behaviours(cases: Sequence[Case], file: str, source: bytes | None) -> 
     """Return a case for each behaviour in a designer's file and each operator that the scenario tests."""
     if cases[0].strategy == "none":
         raise UnknownScenarioError("poot-baseline has no operator under test: use --behaviour with poot-collude")
-    behaviours = load_behaviours(file, source)
+    behaviours = load_behaviours(file, source, Strategy)
     return [
         case.with_operator(strategy=CheckedBehaviour(file, behaviour))._replace(strategy=behaviour.__name__)
         for case in {(case.n, case.rule): case for case in cases}.values()

@@ -7,12 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from netsim.behaviour_files import read_behaviours
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine.faults import Plan
 from netsim.engine.replay import Recipe
 from netsim.network_rules import settings_of
 from netsim.results import sweep
-from netsim.rewards.behaviours import read_behaviours
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import from_file, recipe, unsimulated_settings, with_network_file
 
@@ -33,8 +33,10 @@ def read_run(
     nodes = args.nodes[0] if args.nodes else int(table.get("nodes", base.nodes))
     seed = args.seed if args.seed is not None else int(table.get("seed", 1))
     minutes = args.minutes or table.get("minutes")
-    if args.behaviour is not None and not (args.behaviour and base.kind == "economy"):
-        raise UnknownScenarioError("--behaviour requires a Python file and a reward scenario, such as poot-collude")
+    if args.behaviour is not None and not (args.behaviour and base.kind in {"economy", "agreement"}):
+        raise UnknownScenarioError(
+            "--behaviour requires a Python file and a reward or consensus scenario: try poot-collude or agree-steady"
+        )
     source = read_behaviours(args.behaviour) if args.behaviour else None
     stated = tuple(settings_of(file, base).items()) if file else ()
 

@@ -45,7 +45,7 @@ class FinishedRun(NamedTuple):
         Return its contents and the number of those runs.
         """
         what = self.info.recipe
-        if not (kind_of(what.scenario).leaves_tape and self.made.broken):
+        if what.behaviour or not (kind_of(what.scenario).leaves_tape and self.made.broken):  # a replay loads no code
             return None
         tape, runs = replay.capture_minimal(what, build, self.made.broken, self.made.world.digest(), shrink)
         replay.write(replay_path(folder, what.scenario, what.seed), tape)

@@ -77,7 +77,7 @@ def test_mistake_in_the_file_is_named(source: str, code: int, message: str, caps
     assert message in capsys.readouterr().out
 
 
-def test_only_the_command_line_of_a_reward_scenario_loads_code() -> None:
+def test_only_the_command_line_of_a_scenario_with_an_attacker_loads_code() -> None:
     Path("mine.py").write_text("import pathlib\npathlib.Path('loaded').touch()")
     for table in ("", "[options]", "[[faults.crash]]"):
         Path("mine.toml").write_text(f'base = "poot-collude"\n{table}\nbehaviour = "mine.py"\n')
