@@ -352,7 +352,7 @@ def hunt(args: argparse.Namespace) -> int:
 
     worlds = None if args.world is None else [args.world]
     with progress:
-        failures = fuzz.hunt(args.seed, worlds, args.minutes, build, report_result)
+        failures = fuzz.hunt(args.seed, worlds, args.minutes, build, report_result, args.rules)
     tapes = []
     for prey in failures:
         path, left, of = fuzz.save_failure(prey, build, out)

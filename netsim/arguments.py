@@ -20,7 +20,7 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
     ),
     "explain": ("explain gossip-cold-boot",),
     "what-if": ("what-if --example > network.toml", "what-if network.toml --out forecast"),
-    "hunt": ("hunt --minutes 10 --out failures",),
+    "hunt": ("hunt --minutes 10 --out failures", "hunt --rules 4"),
     "safety": ("safety --runs 1000 --out failures", "safety --repairs", "safety --runs 100 --lies-from 3"),
     "rehearse": ("rehearse --nodes 20 --minutes 60",),
     "replay": ("replay bootstrap-7.tape --out report",),
@@ -249,6 +249,13 @@ def _add_analysis_commands(commands: Subparsers, does: Handlers) -> None:
         "--seed", type=int, default=1, metavar="S", help="seed from which the simulations are generated (default: 1)"
     )
     command.add_argument(
+        "--rules",
+        type=int,
+        choices=(3, 4),
+        default=3,
+        help="newest version of the consensus rules; with 4, test only those and the upgrades to them (default: 3)",
+    )
+    command.add_argument(
         "--world",
         type=partial(_count, least=0),
         metavar="K",
@@ -292,7 +299,7 @@ def _add_safety_command(commands: Subparsers, does: Handlers) -> None:
     command.add_argument(
         "--rules",
         type=int,
-        choices=(2, 3),
+        choices=(2, 3, 4),
         default=3,
         help="newest version of the consensus rules; with 2, expect the dead ends that rules 3 prevent (default: 3)",
     )

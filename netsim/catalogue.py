@@ -10,7 +10,7 @@ from random import Random
 from typing import Final
 
 from consensus.errors import LucidError
-from consensus.params import MAINNET
+from consensus.params import MAINNET, RULES_4
 from consensus.rewards.reward import OWNER_EPOCHS, OWNER_SESSIONS
 from consensus.signing import KeyPair
 from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Gone
@@ -97,7 +97,7 @@ class Scenario:
 _NEEDED_BY: Final = {
     "crashes": (
         *("churn", "bootstrap-gone", "agree-dead", "agree-attrition", "agree-churn"),
-        *("club-nights", "club-founder-leaves"),
+        *("club-nights", "club-hours", "club-founder-leaves"),
     ),
     "restarts": ("bootstrap-gone",),
     "cuts": ("partition", "agree-partition"),
@@ -218,12 +218,14 @@ def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
 
 _COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200, "latency_ms": TOR.latency_ms}
 _SIEGE: Final = {"sybils": 400, "links": 100, "rate": 200, "latency_ms": 25, "spread": 0, "least": 1_000, "flood": 0}
-_RULES: Final = {"rules": DEFAULT_RULES, "adoption_era": 0, "rules_3_era": 0}
+_RULES: Final = {"rules": DEFAULT_RULES, "adoption_era": 0, "rules_3_era": 0, "rules_4_era": 0}
 _AGREE: Final = {"latency_ms": TOR.latency_ms, **_RULES}
 _ECONOMY: Final = {"sessions": 100 * OWNER_SESSIONS // OWNER_EPOCHS, **_RULES}
 """By default each node closes as many sessions as can earn a reward."""
 _SHORT_ERAS: Final = {"hour_slots": 3, "era_hours": 3, "report_slots": 6, "voter_hours": 0}
 """The shortest epochs and eras, and no waiting time for newcomers, so that voters change within a short run."""
+_HOURLY: Final = {"slot_ms": 900_000, "hour_slots": 4, "report_slots": 10}
+"""Epochs of an hour, as on mainnet, but with so few slots that weeks are affordable."""
 
 
 def _consensus(options: Options) -> Options:
@@ -498,6 +500,14 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                     48,
                     {"sleepers": 1, "sleep_h": 8, "apart_h": 0},
                 ),
+                (
+                    "club-hours",
+                    "`servers` stay on, laptops keep random hours, and `idle` members store nothing",
+                    7,
+                    15 * 24,
+                    # A newcomer is a member in the second era, and can gain a vote by work in the third.
+                    {"founders": 3, "servers": 2, "idle": 2, "vrf": 0, "rules": RULES_4, "voter_hours": 24, **_HOURLY},
+                ),
                 ("club-founder-leaves", "the founder leaves permanently after `after_h` hours", 3, 48, {"after_h": 10}),
                 (
                     "club-clocks",
@@ -571,7 +581,16 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
                         "5 to 33 per cent of the nodes, or `share`, attest `times` the real work for each other and "
                         "none for the rest"
                     ),
-                    {"share": 0, "times": 10, "real": 100, "colluders": 0, "tactic": 0, "away": 5, "gone_h": 0},
+                    {
+                        "share": 0,
+                        "times": 10,
+                        "real": 100,
+                        "colluders": 0,
+                        "tactic": 0,
+                        "away": 5,
+                        "gone_h": 0,
+                        "sleep_h": 0,
+                    },
                 ),
                 (
                     "poot-wash",

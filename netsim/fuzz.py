@@ -13,8 +13,9 @@ from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
-from consensus.params import RULES_1, RULES_3
+from consensus.params import RULES_1, RULES_3, RULES_4
 from netsim.catalogue import MINUTE
+from netsim.consensus.random_clubs import draw_path_to_rules_4
 from netsim.engine import fault_types, replay
 from netsim.engine.checks import NO_EFFECT, Broken
 from netsim.engine.faults import Plan, validate_plan
@@ -107,13 +108,18 @@ class FuzzResult(NamedTuple):
         return self.broken is not None and self.broken.check not in VACUOUS
 
 
-def random_recipe(seed: int, number: int) -> Recipe:
+def random_recipe(seed: int, number: int, newest_rules: int = RULES_3) -> Recipe:
     """Generate the random settings of simulation `number`: scenario, size, options and faults."""
     rng = derive(seed, "hunt", number)
-    ground = rng.choice(FUZZ_TARGETS)
+    ground = rng.choice(
+        [target for target in FUZZ_TARGETS if newest_rules < RULES_4 or "rules" in named(target.scenario).options]
+    )
     nodes = rng.randint(*ground.nodes)
     options = {name: str(rng.randint(*span)) for name, span in ground.options}
-    if "rules" in named(ground.scenario).options:
+    if newest_rules == RULES_4:  # short eras let an upgrade fall among the faults
+        path = draw_path_to_rules_4(rng, RULES_1 + number % RULES_4) | {"era_hours": 3}
+        options |= {name: str(value) for name, value in path.items()}
+    elif "rules" in named(ground.scenario).options:
         options["rules"] = str(RULES_1 + number % RULES_3)
     plain = recipe(named(ground.scenario), nodes, rng.randrange(1 << 32), ground.minutes, options, Plan())
     if not ground.faults:
@@ -162,7 +168,12 @@ def _faults(rng: Random, ground: FuzzTarget, nodes: int, first: int, last: int) 
 
 
 def hunt(
-    seed: int, worlds: Sequence[int] | None, minutes: float, build: Build, on_result: Callable[[FuzzResult], None]
+    seed: int,
+    worlds: Sequence[int] | None,
+    minutes: float,
+    build: Build,
+    on_result: Callable[[FuzzResult], None],
+    newest_rules: int = RULES_3,
 ) -> list[FuzzResult]:
     """Run the listed simulations, or as many as fit in `minutes`, and return those that failed."""
     until = time.monotonic() + 60 * minutes
@@ -170,7 +181,7 @@ def hunt(
     number = 0
     while (number < len(worlds)) if worlds is not None else time.monotonic() < until:
         which = number if worlds is None else worlds[number]
-        what = random_recipe(seed, which)
+        what = random_recipe(seed, which, newest_rules)
         world, broken = replay.perform(what, build)
         prey = FuzzResult(which, what, broken, world.digest())
         on_result(prey)

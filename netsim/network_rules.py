@@ -8,11 +8,12 @@ setting of a network file is an option, so a replay file or command line needs n
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
 from consensus.blocks.voter_changes import VOTERS_MAX
-from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3, Params
+from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3, RULES_4, Params
 from netsim.catalogue import Scenario, UnknownScenarioError, option_within
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
@@ -22,6 +23,8 @@ from node.text.console import format_count
 
 NETWORK_FILE: Final = "lucid-network "
 """The prefix of a network file."""
+ERA_OPTIONS: Final = {RULES_2: "adoption_era", RULES_3: "rules_3_era", RULES_4: "rules_4_era"}
+"""For each version of the rules, the option with the era in which an older network adopts it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +37,18 @@ class SimulatedNetwork:
     rules_2_era: int | None
     """The first era under rules 2, or None if the network keeps rules 1."""
     rules_3_era: int | None
+    rules_4_era: int | None
     copies: int | None
     lease_days: int | None
     voters: int
     """The number of nodes that vote from the genesis on. They are the first ones."""
     admitted: int
     """The number of other nodes that the scenario admits as voters."""
+
+    @property
+    def eras(self) -> dict[str, int | None]:
+        """The first era under each version of the rules, as the arguments of a ConsensusConfig."""
+        return {"rules_2_era": self.rules_2_era, "rules_3_era": self.rules_3_era, "rules_4_era": self.rules_4_era}
 
     def to_json(self) -> dict[str, Any]:
         """Return the network as JSON data."""
@@ -50,10 +59,13 @@ class SimulatedNetwork:
 def network_of(options: Mapping[str, int], nodes: int = 1) -> SimulatedNetwork:
     """Return the network that a run with these options simulates. Raise UnknownScenarioError if they conflict."""
     voters = _count_voters(options, nodes)
+    second, third, fourth = _first_eras(options)
     return SimulatedNetwork(
         params_from_options(options),
         options.get("rules"),
-        *_first_eras(options),
+        second,
+        third,
+        fourth,
         options.get("copies"),
         options.get("lease_d"),
         voters,
@@ -69,19 +81,26 @@ def _count_voters(options: Mapping[str, int], nodes: int) -> int:
     return option_within(options, "voters", 0, nodes) if options.get("voters") else nodes
 
 
-def _first_eras(options: Mapping[str, int]) -> tuple[int | None, int | None]:
-    """Return the first era under rules 2 and under rules 3."""
+def _first_eras(options: Mapping[str, int]) -> list[int | None]:
+    """Return the first era under rules 2, 3 and 4. Each version includes the earlier ones."""
     rules = options.get("rules", RULES_1)
-    second, third = options.get("adoption_era", 0), options.get("rules_3_era", 0)
-    if rules not in {RULES_1, RULES_2, RULES_3}:
-        raise UnknownScenarioError(f"the option rules is {rules}: must be {RULES_1}, {RULES_2} or {RULES_3}")
-    if second and rules != RULES_1:
-        raise UnknownScenarioError("adoption_era applies only to a network under rules 1: add --option rules=1")
-    if third and rules == RULES_3:
-        raise UnknownScenarioError("rules_3_era applies only to a network under earlier rules: add --option rules=2")
-    if 0 < third < second:
-        raise UnknownScenarioError("rules 3 include rules 2: rules_3_era must not be below adoption_era")
-    return 0 if rules != RULES_1 else second or third or None, 0 if rules == RULES_3 else third or None
+    if rules not in {RULES_1, *ERA_OPTIONS}:
+        raise UnknownScenarioError(f"the option rules is {rules}: must be from {RULES_1} to {max(ERA_OPTIONS)}")
+    adopted = {version: options[name] for version, name in ERA_OPTIONS.items() if options.get(name)}
+    if adopted and (version := min(adopted)) <= rules:
+        earlier = "rules 1" if version == RULES_2 else "earlier rules"
+        raise UnknownScenarioError(
+            f"{ERA_OPTIONS[version]} applies only to a network under {earlier}: add --option rules={version - 1}"
+        )
+    for older, newer in pairwise(adopted):
+        if adopted[newer] < adopted[older]:
+            raise UnknownScenarioError(
+                f"rules {newer} include rules {older}: {ERA_OPTIONS[newer]} must not be below {ERA_OPTIONS[older]}"
+            )
+    return [
+        0 if rules >= version else min((era for newer, era in adopted.items() if newer >= version), default=None)
+        for version in ERA_OPTIONS
+    ]
 
 
 def settings_of(file: Path, scenario: Scenario) -> dict[str, int]:
@@ -104,8 +123,7 @@ def options_of(file: Path) -> dict[str, int]:
 def version_options_of(file: Path) -> dict[str, int]:
     """Return the options that select a network file's versions of the rules. Raise UsageError or UnavailableError."""
     terms = load(file)[1]
-    names = {RULES_2: "adoption_era", RULES_3: "rules_3_era"}
-    return {"rules": terms.genesis.rules, **{names[rules]: era for rules, era in terms.adoptions}}
+    return {"rules": terms.genesis.rules, **{ERA_OPTIONS[rules]: era for rules, era in terms.adoptions}}
 
 
 def storage_options_of(file: Path) -> dict[str, int]:
@@ -151,7 +169,7 @@ def describe_network(spec: Mapping[str, Any] | None) -> list[str]:
         return []
     parts = []
     if spec["rules"] is not None:
-        eras = {RULES_2: spec["rules_2_era"], RULES_3: spec["rules_3_era"]}
+        eras = {rules: spec.get(f"rules_{rules}_era") for rules in ERA_OPTIONS}
         parts += [
             format_count(spec["voters"], "voter") + " at first" * bool(spec["admitted"]),
             f"rules {spec['rules']}",

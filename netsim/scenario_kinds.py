@@ -283,6 +283,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             (
                 "gossip: every record is sent once to every other node, with a latency of a few round trips",
                 "witnesses: those connected to a node when it reports sign with their real keys, without challenges",
+                "with hours or rules 4, witnesses and reports keep the daemon's times within an epoch",
                 "payloads: empty, and valid if they match their header",
                 "newcomers: they need no proof of work, and sync from the genesis",
             ),
@@ -295,6 +296,8 @@ KINDS: Final[Mapping[str, WorldKind]] = {
                 "no two final checkpoints conflict",
                 "enough slots have a block, and finality has recovered by the end",
                 "all equivocating nodes are expelled, and no others",
+                "under rules 4, no vote without work or admission, and no miss for a leader that had to stay silent",
+                "in club-hours the same under any rules, and credit follows storage and hours within 20 %",
             ),
         ),
         {

@@ -23,7 +23,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3
+from consensus.params import MAINNET
 from netsim.catalogue import DECIMAL_OPTIONS, MINUTE, SCENARIOS, SEEDS, Scenario, UnknownScenarioError, keys_of, named
 from netsim.consensus.scenarios import least_minutes, own_faults, recovery_ms
 from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS, Hours
@@ -41,7 +41,7 @@ from netsim.engine.faults import (
     validate_plan,
 )
 from netsim.engine.replay import Recipe
-from netsim.network_rules import network_of, settings_of
+from netsim.network_rules import ERA_OPTIONS, network_of, settings_of
 from netsim.scenario_kinds import KINDS
 from node.exits import UsageError
 from node.files.input_files import read_input
@@ -134,7 +134,7 @@ def recipe(
             f"{scenario.name} requires at least {-(-least // MINUTE)} minutes with these options: increase --minutes"
         )
     # The checks at the end of a run need a quiet period, so open-ended hours stop before it.
-    quiet_ms = recovery_ms(scenario, chosen) if scenario.kind == "agreement" else scenario.settle_min * MINUTE
+    quiet_ms = recovery_ms(scenario.name, chosen) if scenario.kind == "agreement" else scenario.settle_min * MINUTE
     added = (
         replace(fault, until=length - quiet_ms) if isinstance(fault, Hours) and not fault.until else fault
         for fault in more.faults
@@ -199,8 +199,9 @@ def with_network_file(scenario: Scenario, file: Path | None, options: Mapping[st
             f"{scenario.name} does not simulate consensus, so the parameters in {file} have no effect: "
             "omit the network file"
         )
-    if options.get("rules") == str(RULES_3):  # such a network has nothing left to adopt
-        stated = {key: value for key, value in stated.items() if key not in {"adoption_era", "rules_3_era"}}
+    if options.get("rules", "").isdecimal():  # a network need not adopt the rules that it starts with
+        included = [name for rules, name in ERA_OPTIONS.items() if rules <= int(options["rules"])]
+        stated = {key: value for key, value in stated.items() if key not in included}
     return {key: value for key, value in stated.items() if key not in options} | dict(options)
 
 
@@ -266,8 +267,8 @@ def _choose_options(scenario: Scenario, options: Mapping[str, str]) -> dict[str,
                 + f"; `lucid-netsim explain {scenario.name}` describes them"
             )
         given[key] = parse_option(key, str(text))
-    if given.get("adoption_era") or given.get("rules_3_era"):  # only a network under earlier rules can adopt them
-        given.setdefault("rules", RULES_1 if given.get("adoption_era") else RULES_2)
+    if adopted := [rules for rules, name in ERA_OPTIONS.items() if given.get(name)]:
+        given.setdefault("rules", adopted[0] - 1)  # only a network under earlier rules can adopt them
     if given.get("rule") == 0 or scenario.options.get("rule") == parameters.canonical(given).get("leader_rule") == 0:
         # 0 leaves the choice to the scenario, which may have a row for each rule.
         given = {key: value for key, value in given.items() if key not in {"rule", "leader_rule"}}

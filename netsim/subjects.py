@@ -146,6 +146,8 @@ def of_agreement(stage: AgreementStage, recipe: Recipe) -> RunSubject:
     if recipe.scenario == "agree-slow" and options["share"] == 100:
         affected |= {node.index for node in world.nodes}
         events["slow links"] = comb(len(world.nodes), 2) if options["latency_ms"] else 0
+    if recipe.scenario == "club-hours":
+        events["nodes judged on a week of credit"] = sum(row["is_covered"] for row in stage.credit_shares())
     if recipe.scenario == "club-grows":
         events["newcomers registered"] = max(0, observer.numbers()["registered"] - len(society.spec.founders))
     if recipe.scenario == "club-changes" or any(isinstance(fault, Admit | Dismiss | Leave) for fault in planned):
@@ -166,7 +168,7 @@ def of_economy(stage: EconomyStage, recipe: Recipe) -> RunSubject:
             for case in stage.cases
             if isinstance(strategy := case.operators[-1].strategy, CheckedBehaviour)
         }
-    if stage.hours:
+    if stage.hours or dict(recipe.options).get("sleep_h"):
         events["slots with a node outside its hours"] = stage.acts["slots with a node outside its hours"]
     identities = max((operator.identities for operator in tested), default=0)
     if recipe.scenario == "poot-split" and not recipe.behaviour:

@@ -3,7 +3,7 @@
 Node 0 is the founder. The faults begin with it, because rules 1 depend on it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, option_within
@@ -11,6 +11,7 @@ from netsim.consensus.checks import LAG_EPOCHS
 from netsim.consensus.network import RosterRequest, SharedConsensusSetup
 from netsim.engine.fault_types import Crash, Cut, Fault, Gone, Hours, StepClock
 from netsim.engine.hours import format_hours
+from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
 from netsim.network_rules import epoch_ms
@@ -20,6 +21,8 @@ DAY_HOURS: Final = 24
 BEDTIME_HOUR: Final = 10
 """The hour of each simulated day at which the first node is switched off."""
 REBOOT_MS: Final = 2 * MINUTE
+STORED_GB: Final = (5, 20, 50, 100, 500)
+"""The storage of the members in `club-hours`."""
 
 
 def partition(name: str, at: int, for_ms: int, near: Sequence[int], far: Sequence[int]) -> tuple[Cut, Cut]:
@@ -37,11 +40,24 @@ def nights(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     hours = []
     for node in range(option_within(options, "sleepers", 0, nodes)):
         if bedtimes := range((BEDTIME_HOUR + node * options["apart_h"]) % DAY_HOURS, last + 1, DAY_HOURS):
-            awake = format_hours(bedtimes[0] + night, DAY_HOURS - night)
+            awake = format_hours(60 * (bedtimes[0] + night), 60 * (DAY_HOURS - night))
             hours.append(Hours(awake, (node,), at=bedtimes[0] * HOUR_MS, until=(bedtimes[-1] + night) * HOUR_MS))
     if options["sleepers"] and not hours:
         raise UnknownScenarioError("the run ends before the first night is over: increase --minutes")
     return tuple(hours)
+
+
+def random_hours(recipe: Recipe, until: int) -> Iterator[Hours]:
+    """Yield 8 to 16 hours a day for each laptop, in one of two time zones, and for half of them with weekends off."""
+    options = recipe.option_values()
+    servers = option_within(options, "servers", 0, recipe.nodes - 1)
+    idle = option_within(options, "idle", 0, recipe.nodes - servers - 1)
+    zones = derive(recipe.seed, "zones").sample(range(-8, 11), 2)
+    for node in range(servers, recipe.nodes - idle):
+        rng = derive(recipe.seed, "hours", node)
+        first, minutes = 15 * rng.randrange(6 * 4, 11 * 4), 60 * rng.choice((8, 8, 9, 9, 12, 16))
+        hours = format_hours(first, minutes, rng.choice(("daily", "Mon-Fri")))
+        yield Hours(hours, (node,), f"UTC{zones[node % 2]:+}", until=until)
 
 
 def departure(_nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:

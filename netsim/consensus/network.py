@@ -37,11 +37,14 @@ from node.net.clock import JUMP_MS
 from node.overlay import machine
 from node.overlay.consensus.agreement import READ_LATER, Agreement, StubExecution, participant_rows
 from node.overlay.consensus.clocks import Clocks
+from node.overlay.consensus.witnessing import BEGUN_PER_MILLE, LAST, REPORTED_PER_MILLE, WHEN
 from node.overlay.feeds.logs import Announce, Out
 
 TOPICS: Final = tuple(Topic)
 GREET_MS: Final = 60_000
 GREET: Final[machine.TimerKey] = ("citizen", "greet")
+WITNESSED: Final[machine.TimerKey] = ("citizen", "witnessed")
+REPORT: Final[machine.TimerKey] = ("citizen", "report")
 
 
 class RosterRequest(NamedTuple):
@@ -67,14 +70,24 @@ class SharedConsensusSetup:
         params: Params,
         rules_2_era: int | None = None,
         rules_3_era: int | None = None,
+        rules_4_era: int | None = None,
     ) -> None:
         self.seed = seed
         self.identities = [KeyPair.from_seed(derive(seed, "identity", number).randbytes(32)) for number in range(nodes)]
         self.ids = [NodeId(identity.public) for identity in self.identities]
         network = Network(derive(seed, "network").randbytes(32))
         self.spec = ConsensusConfig(
-            network, params, tuple(self.ids[:founders]), rules_2_era=rules_2_era, rules_3_era=rules_3_era
+            network,
+            params,
+            tuple(self.ids[:founders]),
+            rules_2_era=rules_2_era,
+            rules_3_era=rules_3_era,
+            rules_4_era=rules_4_era,
         )
+        self.times_witnesses = rules_4_era is not None
+        """Whether witnesses and reports keep the daemon's times, which matters wherever sleeping witnesses do."""
+        self.started: dict[NodeId, int] = {}
+        """The time at which each node last started."""
         self.requests: list[RosterRequest] = []
         self.arrivals: dict[NodeId, int] = {}
         """The time at which each newcomer first starts. Nobody dials it earlier."""
@@ -96,7 +109,8 @@ class SharedConsensusSetup:
         """Return the setup of the same network with its founders alone, who draw different era keys."""
         spec = self.spec
         count = len(spec.founders)
-        other = SharedConsensusSetup(self.seed, count, count, spec.params, spec.rules_2_era, spec.rules_3_era)
+        eras = spec.rules_2_era, spec.rules_3_era, spec.rules_4_era
+        other = SharedConsensusSetup(self.seed, count, count, spec.params, *eras)
         other.seed = derive(self.seed, "other era keys").getrandbits(32)
         other.rules = self.rules
         return other
@@ -175,6 +189,8 @@ class ConsensusOnlyNode:
         """The number of the last request sent."""
         self._up: dict[NodeId, None] = {}
         self._started = 0
+        self._witnesses: Collection[NodeId] = ()
+        """The peers that could have checked this node throughout the last epoch."""
         self._disk = {(table, key[0]): row for (table, key), row in records.items() if table in READ_LATER}
         self.participant = ConsensusParticipant(
             society.rules,
@@ -198,8 +214,10 @@ class ConsensusOnlyNode:
 
     def start(self, now: Millis) -> Sequence[machine.Action]:
         """Start the consensus and begin connecting to peers."""
-        self._started = now
+        self._started = self.society.started[self.me] = now
         out = self.agreement.start(now) + (self.clocks.start(now) if self.clocks else [])
+        if self.society.times_witnesses and self.work is not None:
+            out.append(self._next_time(now, WITNESSED, WHEN[LAST][1]))
         return [machine.SetTimer(GREET, now), *self.to_actions(out)]
 
     def handle(self, now: Millis, event: machine.Event) -> Sequence[machine.Action]:
@@ -245,14 +263,34 @@ class ConsensusOnlyNode:
         return self.to_actions(out)
 
     def _timer(self, now: Millis, key: machine.TimerKey) -> Sequence[machine.Action]:
+        if key == WITNESSED:
+            return self._note_witnesses(now)
+        epoch, slot = divmod(self.participant.slot_at(now), self.society.spec.params.hour_slots)
+        if key == REPORT:
+            return self.to_actions(self._report(now, epoch - 1, self._witnesses))
         out = self.agreement.on_timer(now, key)
-        size = self.society.spec.params.hour_slots
-        epoch, slot = divmod(self.participant.slot_at(now), size)
         if key[1] == "slot" and slot == 1:
-            out += self._report(now, epoch - 1) + self._endorse(epoch)
+            out += [] if self.society.times_witnesses else self._report(now, epoch - 1, self._up)
+            out += self._endorse(epoch)
         return self.to_actions(out)
 
-    def _report(self, now: Millis, epoch: int) -> list[Out]:
+    def _time_in_epoch(self, now: Millis, per_mille: int) -> int:
+        params = self.society.spec.params
+        first = self.participant.slot_at(now) // params.hour_slots * params.hour_slots
+        return self.participant.start_of(first) + params.hour_slots * params.slot_ms * per_mille // PER_MILLE
+
+    def _next_time(self, now: Millis, key: machine.TimerKey, per_mille: int) -> machine.SetTimer:
+        """Return a timer for the next time that this part of an epoch has passed."""
+        at = self._time_in_epoch(now, per_mille)
+        return machine.SetTimer(key, Millis(at if at > now else self._time_in_epoch(now, PER_MILLE + per_mille)))
+
+    def _note_witnesses(self, now: Millis) -> list[machine.Action]:
+        """At the last check, note the peers that also ran when the epoch's witnesses chose their targets."""
+        begun = self._time_in_epoch(now, BEGUN_PER_MILLE)
+        self._witnesses = {peer for peer in self._up if self.society.started[peer] <= begun}
+        return [self._next_time(now, REPORT, REPORTED_PER_MILLE), self._next_time(now, WITNESSED, WHEN[LAST][1])]
+
+    def _report(self, now: Millis, epoch: int, reachable: Container[NodeId]) -> list[Out]:
         """Submit this node's report for the epoch that just ended, if it ran then and reaches enough witnesses."""
         params = self.society.spec.params
         ran_ms = self.participant.start_of((epoch + 1) * params.hour_slots) - self._started
@@ -260,7 +298,7 @@ class ConsensusOnlyNode:
             return []
         uptime = min(self.work.uptime, PER_MILLE * ran_ms // (params.hour_slots * params.slot_ms))
         state, slot = self.participant.next()
-        made = self.society.report(state, epoch, self.me, self.work._replace(uptime=uptime), self._up)
+        made = self.society.report(state, epoch, self.me, self.work._replace(uptime=uptime), reachable)
         if made is None or isinstance(check_report(self.society.rules, state, slot, made), Reason):
             return []
         return self.agreement.submit(now, made)

@@ -12,7 +12,7 @@ from random import Random
 from typing import Final
 
 from consensus.history.snapshot import SNAPSHOT_EPOCHS
-from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3
+from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3, RULES_4
 from netsim.catalogue import MINUTE, named
 from netsim.consensus.clubs import partition
 from netsim.consensus.recovery import RECOVERY_EPOCHS
@@ -33,7 +33,7 @@ from netsim.engine.fault_types import (
 from netsim.engine.faults import Plan, validate_plan
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
-from netsim.network_rules import epoch_ms, params_from_options
+from netsim.network_rules import ERA_OPTIONS, epoch_ms, params_from_options
 from netsim.scenarios import recipe
 
 SCENARIO: Final = named("club-life")
@@ -61,7 +61,8 @@ def club_recipe(seed: int, lies_from: int = LIAR_FROM, newest_rules: int = RULES
         **_rules(derive(seed, "rules"), newest_rules),
         "founders": founders,
         "lies_from": lies_from if has_liar else 0,
-        "reports": int(rng.randrange(8) == 0),  # reports double the cost of a run
+        # Reports double the cost of a run, but most of what rules 4 change concerns them.
+        "reports": int(rng.randrange(2 if newest_rules == RULES_4 else 8) == 0),
     }
     plan = _Planner(rng, nodes, founders - 1 if has_liar else None).plan(founders, repairs=repairs)
     minutes = (plan.end // EPOCH_MS + RECOVERY_EPOCHS + 3) * EPOCH_MS // MINUTE
@@ -70,12 +71,23 @@ def club_recipe(seed: int, lies_from: int = LIAR_FROM, newest_rules: int = RULES
 
 def _rules(rng: Random, newest: int) -> dict[str, int]:
     """Return the options for the rules with which a club starts, and for its upgrades."""
+    if newest == RULES_4:
+        return draw_path_to_rules_4(rng, rng.choice((RULES_1, RULES_2, RULES_3, RULES_3, RULES_4, RULES_4)))
     first = rng.choice((RULES_1, RULES_2, RULES_2, newest, newest, newest))
     second_era = rng.randint(1, 3) if first == RULES_1 else 0
     if newest == RULES_2:
         return {"rules": first, "adoption_era": second_era, "strict": 1}
     third_era = max(1, second_era + rng.randint(0, 3)) if first < newest and rng.randrange(4) else 0
     return {"rules": first, "adoption_era": second_era, "rules_3_era": third_era}
+
+
+def draw_path_to_rules_4(rng: Random, first: int) -> dict[str, int]:
+    """Return the options of a network that starts with some rules and reaches rules 4, skipping versions at random."""
+    options, era = {"rules": first}, 1
+    for rules, name in ERA_OPTIONS.items():
+        if rules > first and (rules == RULES_4 or rng.randrange(2)):
+            era = options[name] = era + rng.randint(0, 1)
+    return options
 
 
 class _Planner:

@@ -151,6 +151,10 @@ class HandoverCheck(Check, ABC):
         self.observer = observer
         self._first_epoch = first_epoch
 
+    def applies(self, before: Checkpoint) -> bool:
+        """Return whether the check covers a handover that follows this checkpoint."""
+        return before.voters_rules != RULES_1
+
     @abstractmethod
     def violations(self, before: Checkpoint, after: Checkpoint) -> Iterator[tuple[NodeId, str]]:
         """Yield each node that the handover between two checkpoints treated wrongly, with a description."""
@@ -160,7 +164,7 @@ class HandoverCheck(Check, ABC):
         final = self.observer.final_epoch
         stall = f"; finality ended in epoch {final}" if self.observer.epoch - final > RECOVERY_EPOCHS else ""
         for before, after in self.observer.handovers.values():
-            if before.named >= self._first_epoch and before.voters_rules != RULES_1:
+            if before.named >= self._first_epoch and self.applies(before):
                 for node, what in self.violations(before, after):
                     index = world.by_id[node].index
                     report(index, f"in epoch {after.epoch}, node {index} {what}{stall}")

@@ -22,6 +22,7 @@ def result(stage: AgreementStage, run: Run) -> dict[str, Any]:
     return {
         **common_fields(run, world, chronicle.begun, stage.broken),
         **chronicle.numbers(),
+        "credit": stage.credit_shares(),
         "adversary": _describe_adversary(stage, run),
         "network": dict(sorted(world.counts.items())),
         "command": run.command,
@@ -182,6 +183,11 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
         lines.append(
             "voters: {first} at first, {last} at the end, never fewer than {least}".format(**numbers["voters"])
         )
+    lines += [
+        f"node {row['node']}: {row['stored_gb']} GB for {row['hours']:g} h a week, {100 * row['share_work']:.1f} % of "
+        f"the work, {100 * row['share_credit']:.1f} % of the credit"
+        for row in numbers.get("credit", ())
+    ]
     if adversary := numbers.get("adversary"):
         lines.append(
             f"{adversary['name']} on node(s) {adversary['nodes']}: {100 * adversary['share_blocks']:.1f} % of the "

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from consensus.machine.restore_wait import RestoreWait, WaitReason
-from consensus.params import RULES_1, RULES_2, RULES_3
+from consensus.params import RULES_1, RULES_2, RULES_3, RULES_4
 from netsim.consensus.equivocators import Doubled
 from netsim.consensus.observer import STALL_EPOCHS
 from netsim.consensus.random_clubs import EPOCH_MS, LIAR_FROM, club_recipe
@@ -100,8 +100,6 @@ def _count_events(made: AgreementStage, what: Recipe) -> dict[str, int]:
         for before, after in handovers
         for node in before.key_of.keys() - {*after.key_of, *after.expelled}
     ]
-    first = dict(what.options)["rules"]
-    finals = [node.participant.head().at_final for node in observer.honest]
     return {
         "final checkpoints": observer.final_epoch,
         "partitions": counts["cuts"] // 2,
@@ -116,10 +114,23 @@ def _count_events(made: AgreementStage, what: Recipe) -> dict[str, int]:
         ),
         "voters dismissed or resigned": was_dismissed.count(True),
         "voters removed for absence or too little work": was_dismissed.count(False),
-        "adoptions of rules 2": int(first == RULES_1 and any(at.voters_rules >= RULES_2 for at in finals)),
-        "adoptions of rules 3": int(first != RULES_3 and any(at.rules == RULES_3 for at in finals)),
+        **_count_adoptions(made, what.option_values()["rules"]),
         "stalls after which finality returned": observer.recoveries,
         "clubs that ended without finality": int(made.behind() > STALL_EPOCHS),
         "partitions with a liar on both sides": made.world.facts[Doubled],
         "liars expelled": len(observer.crooked.intersection(observer.expelled())),
     }
+
+
+def _count_adoptions(made: AgreementStage, first: int) -> dict[str, int]:
+    """Count the upgrades that became final in a club that started under the rules `first`."""
+    finals = [node.participant.head().at_final for node in made.measures.honest]
+    newest = max((at.rules for at in finals), default=first)
+    counts = {
+        "adoptions of rules 2": int(first == RULES_1 and any(at.voters_rules >= RULES_2 for at in finals)),
+        "adoptions of rules 3": int(first < RULES_3 <= newest),
+    }
+    if made.measures.society.spec.rules_4_era is not None:
+        for rules in (RULES_1, RULES_2, RULES_3):
+            counts[f"adoptions of rules 4 by clubs from rules {rules}"] = int(first == rules and newest == RULES_4)
+    return counts

@@ -6,6 +6,7 @@ Every block and final checkpoint that any node reports is recorded and checked a
 - Slots have blocks wherever a quorum is connected.
 - Finality recovers within three epochs after the faults end.
 - No honest node is expelled.
+- Under rules 4, their promises are kept (netsim.consensus.promises).
 
 Source: docs/internals/protocol.md §6, §7.
 """
@@ -29,6 +30,7 @@ from netsim.consensus.era_keys import ErasableKeys
 from netsim.consensus.life import ClubLife
 from netsim.consensus.network import ClockJumped, ConsensusOnlyNode, SharedConsensusSetup
 from netsim.consensus.observer import ConsensusObserver
+from netsim.consensus.promises import CreditFollowsWork, MissesDeserved, VotesEarned
 from netsim.consensus.recovery import KeepsThreeVoters, Recovers, SuccessorsSigned
 from netsim.consensus.repairs import SignsOnce, StoreRepairs
 from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward
@@ -73,6 +75,8 @@ class ConsensusScenario:
     """Whether finality is required only while a quorum is connected."""
     erases_keys: bool = False
     """Whether nodes erase their old era keys, as the daemon does."""
+    has_random_hours: bool = False
+    """Whether its laptops keep random hours. The promises of rules 4 are then checked under any rules."""
 
 
 def _split(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
@@ -146,6 +150,7 @@ CONSENSUS_SCENARIOS: Final[Mapping[str, ConsensusScenario]] = {
     "agree-equivocate": ConsensusScenario(filled=900),
     "agree-leaderless": ConsensusScenario(kills_leaders=True),
     "club-nights": ConsensusScenario(clubs.nights, filled=0),
+    "club-hours": ConsensusScenario(has_random_hours=True),
     "club-founder-leaves": ConsensusScenario(clubs.departure),
     "club-clocks": ConsensusScenario(clubs.wrong_clocks, filled=0),
     "club-grows": ConsensusScenario(filled=950, membership=clubs.plan_growth),
@@ -167,6 +172,10 @@ class AgreementStage:
         self.adversary = adversary
         self.broken: Broken | None = None
 
+    def credit_shares(self) -> list[dict[str, Any]]:
+        """Return each storing node's share of the work and of the credit, if the run judges them."""
+        return [row for check in self.checks if isinstance(check, CreditFollowsWork) for row in check.shares()]
+
     def behind(self) -> float:
         """Return the current finality lag in epochs."""
         return float(self.measures.epoch - self.measures.final_epoch)
@@ -175,7 +184,10 @@ class AgreementStage:
 def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
     """Return the faults that a consensus scenario adds to those in the recipe's plan."""
     options = recipe.option_values()
-    faults = CONSENSUS_SCENARIOS[recipe.scenario].faults(recipe.nodes, recipe.duration_ms, options)
+    own = CONSENSUS_SCENARIOS[recipe.scenario]
+    faults = own.faults(recipe.nodes, recipe.duration_ms, options)
+    if own.has_random_hours:
+        faults += tuple(clubs.random_hours(recipe, recipe.duration_ms - recovery_ms(recipe.scenario, options)))
     stated = hours_by_node(recipe.plan, recipe.nodes)  # they take the place of a node's own hours
     kept = (fault for fault in faults if not (isinstance(fault, Hours) and fault.nodes[0] in stated))
     return before_departures(kept, recipe.plan)
@@ -188,18 +200,21 @@ def least_minutes(options: Options) -> int:
 
 def stored_mb(recipe: Recipe, node: int) -> int:
     """Return the MB that a node stores for the others."""
-    return derive(recipe.seed, "work", node).randrange(100, 1_000_000)
+    rng = derive(recipe.seed, "work", node)
+    if not CONSENSUS_SCENARIOS[recipe.scenario].has_random_hours:
+        return rng.randrange(100, 1_000_000)
+    return 1_000 * rng.choice(clubs.STORED_GB) if node < recipe.nodes - recipe.option_values()["idle"] else 0
 
 
-def recovery_ms(scenario: Scenario, options: Options) -> int:
+def recovery_ms(scenario: str, options: Options) -> int:
     """Return for how long all nodes must be on at the end of a run, so that finality can be required of them."""
-    return 0 if CONSENSUS_SCENARIOS[scenario.name].may_stall else (1 + LAG_EPOCHS) * epoch_ms(options)
+    return 0 if CONSENSUS_SCENARIOS[scenario].may_stall else (1 + LAG_EPOCHS) * epoch_ms(options)
 
 
 def is_only_faults(scenario: Scenario, options: Options) -> bool:
     """Return whether a scenario has no liars, newcomers or other events outside its fault plan."""
     own = CONSENSUS_SCENARIOS[scenario.name]
-    has_others = any(options.get(name) for name in ("crooked", "lies_from", "guests", "dismissed", "admitted"))
+    has_others = any(options.get(name) for name in ("crooked", "lies_from", "guests", "dismissed", "admitted", "idle"))
     return not (has_others or own.kills_leaders or own.is_of_links)
 
 
@@ -218,7 +233,8 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
             raise UnknownScenarioError(f"the option {name} is {options[name]}: must be a percentage below 100")
     spec = network_of(options, nodes)
     founders = spec.voters
-    society = SharedConsensusSetup(recipe.seed, nodes, founders, spec.params, spec.rules_2_era, spec.rules_3_era)
+    society = SharedConsensusSetup(recipe.seed, nodes, founders, spec.params, **spec.eras)
+    society.times_witnesses |= sitting.has_random_hours or bool(hours_by_node(recipe.plan, nodes))
     if real_signatures:
         society.rules = replace(society.rules, verify=CachedVerify(real=True), shared=None)
     if not options.get("vrf", 1):
@@ -257,9 +273,10 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
     if sitting.kills_leaders:
         _kill_leaders(world, chronicle, recipe.duration_ms)
     checks = _add_repairs(chronicle, plan)
+    promises = _promise_checks(chronicle, recipe)
     if sitting.may_stall:
         checks += _life_checks(chronicle, life, is_strict=bool(options["strict"]))
-        return AgreementStage(world, chronicle, checks, adversary)
+        return AgreementStage(world, chronicle, [*checks, *promises], adversary)
     # Under rules 2 no node is always online, so a slot stays empty if all its proposers are down.
     offline = round(10 * options.get("down", 0)) if society.spec.rules_2_era is not None else 0
     if any(isinstance(fault, Hours) for fault in plan.faults):
@@ -268,6 +285,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
         TimeForward(chronicle.epoch_ms),
         NoConflict(chronicle),
         NobodyFaulted(chronicle),
+        *promises,
         Finalises(chronicle),
         Filled(chronicle, max(0, sitting.filled - offline)),
     ]
@@ -295,6 +313,18 @@ def _life_checks(observer: ConsensusObserver, life: ClubLife, *, is_strict: bool
     if era is not None:
         checks += [check(observer, era * spec.params.era_hours) for check in (KeepsThreeVoters, SuccessorsSigned)]
     return checks
+
+
+def _promise_checks(observer: ConsensusObserver, recipe: Recipe) -> list[Check]:
+    """Return the checks of rules 4, from their first era on. Other faults than hours would excuse a lack of credit."""
+    spec = observer.society.spec
+    stored = [stored_mb(recipe, node) * recipe.option_values().get("reports", 1) for node in range(recipe.nodes)]
+    has_random_hours = CONSENSUS_SCENARIOS[recipe.scenario].has_random_hours
+    if spec.rules_4_era is None and not has_random_hours:
+        return []
+    first_epoch = (spec.rules_4_era or 0) * spec.params.era_hours
+    checks: list[Check] = [CreditFollowsWork(observer, stored)] if has_random_hours else []
+    return [*checks, VotesEarned(observer, first_epoch, stored), MissesDeserved(observer, first_epoch)]
 
 
 def _splits(plan: Plan, society: SharedConsensusSetup, duration_ms: int) -> list[PartitionSpan]:

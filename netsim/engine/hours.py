@@ -42,10 +42,10 @@ def read_week(hours: object, zone: str = "UTC") -> bytes:
     return bytes(week)
 
 
-def format_hours(first_hour: int, length: int, days: str = "") -> str:
-    """Return the text for `length` hours from a full hour on, on some days such as "Mon-Fri" or else daily."""
-    span = f"{first_hour % 24:02}:00-{(first_hour + length) % 24:02}:00" if length < 24 else ALWAYS
-    return f"{days} {span}".strip()
+def format_hours(first_minute: int, minutes: int, days: str = "daily") -> str:
+    """Return the text for a part of the day on some days, such as "Mon-Fri"."""
+    first, end = (f"{minute // 60 % 24:02}:{minute % 60:02}" for minute in (first_minute, first_minute + minutes))
+    return f"{days} {first}-{end}"
 
 
 def gaps(schedule: bytes | bytearray) -> Iterator[tuple[int, int]]:
@@ -62,10 +62,10 @@ def off_times(fault: Hours) -> tuple[tuple[int, int], ...]:
     return tuple((start, end) for start, end in clipped if start < end)
 
 
-def slots_on(fault: Hours, slot_ms: int, slots: int) -> bytearray:
-    """Return one byte per slot, which is 1 if some hours leave their nodes on at the start of that slot."""
-    on = bytearray(b"\1" * slots)
+def schedule_of(fault: Hours, minutes: int) -> bytearray:
+    """Return the schedule that some hours give their nodes."""
+    on = bytearray(b"\1" * minutes)
     for start, end in off_times(fault):
-        first, last = (min(slots, -(-at // slot_ms)) for at in (start, end))
+        first, last = (min(minutes, at // MINUTE_MS) for at in (start, end))
         on[first:last] = bytes(last - first)
     return on

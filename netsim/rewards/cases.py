@@ -25,9 +25,10 @@ from blake3 import blake3
 from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
 from netsim.behaviour_files import load_behaviours
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share
+from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share, option_within
 from netsim.engine.fault_types import Hours
 from netsim.engine.faults import hours_by_node
+from netsim.engine.hours import format_hours, schedule_of
 from netsim.engine.replay import Recipe
 from netsim.network_rules import epoch_ms, network_of
 from netsim.results.significance import at_least
@@ -61,7 +62,11 @@ RATIOS: Final = {
 }
 """The fields of a row that compare the phases and the control, with their titles."""
 
-HOURS_RATIOS: Final = {"credit_ratio": "credit", "awake_ratio": "slots while others are on"}
+HOURS_RATIOS: Final = {
+    "credit_ratio": "credit",
+    "awake_ratio": "while others are on",
+    "awake_control_ratio": "the same if honest",
+}
 """The fields that matter if nodes have hours, since one that stays on then gets the slots of those that sleep."""
 
 SPLITS: Final = (1, 2, 5, 10, 20, 50)
@@ -148,7 +153,8 @@ class Share:
     credit_ratio: float | None = None
     """The share of the credit divided by the share of the work."""
     awake_ratio: float | None = None
-    """With hours, the slots divided by those due for its share of the work of the nodes that were on."""
+    """With hours, its share of the slots in which others were on, divided by its share of the work of those on."""
+    awake_control_ratio: float | None = None
     startup_ratio: float | None = None
     startup_control_ratio: float | None = None
     steady_ratio: float | None = None
@@ -231,8 +237,16 @@ class EconomyStage:
         load = _sessions_per_epoch(self.recipe)
         for case in self.simulations[self.played :]:
             spec = replace(self.spec, leader_rule=case.rule)
-            eras = {"rules_2_era": self.network.rules_2_era, "rules_3_era": self.network.rules_3_era}
-            economy = Economy(self.recipe.seed, case.operators, spec, self.slots, load, hours=self.hours, **eras)
+            economy = Economy(
+                self.recipe.seed,
+                case.operators,
+                spec,
+                self.slots,
+                load,
+                schedules=self._schedules(case),
+                voters=None,
+                **self.network.eras,
+            )
             phases: list[list[Share]] = []
             try:
                 for until in range(0, self.slots + spec.hour_slots, spec.hour_slots):
@@ -252,6 +266,14 @@ class EconomyStage:
             del economy
             gc.unfreeze()
 
+    def _schedules(self, case: Case) -> dict[int, bytearray]:
+        """Return each computer's schedule: that of the scenario file, or else the honest members' common night."""
+        hours = self.hours
+        if night := self.recipe.option_values().get("sleep_h"):
+            day = Hours(format_hours(60 * night, 60 * (24 - night)), until=self.recipe.duration_ms)
+            hours = dict.fromkeys(range(len(case.operators) - 1), day) | hours
+        return {rig: schedule_of(own, self.recipe.duration_ms // MINUTE + 1) for rig, own in hours.items()}
+
     def _record(self, case: Case, economy: Economy, finished: Sequence[list[Share]]) -> None:
         """Add the rows of a simulation's last phase, with the ratios of each phase and of the control."""
         phases = [*finished, _rows(case, economy)] if economy.led or not finished else finished
@@ -264,7 +286,12 @@ class EconomyStage:
         if case.strategy != CONTROL:
             self.acts += economy.acts
             self.rows += [
-                replace(row, startup_control_ratio=control.startup_ratio, steady_control_ratio=control.steady_ratio)
+                replace(
+                    row,
+                    startup_control_ratio=control.startup_ratio,
+                    steady_control_ratio=control.steady_ratio,
+                    awake_control_ratio=control.awake_ratio,
+                )
                 for row, control in zip(rows, self.controls[case.control], strict=True)
             ]
 
@@ -321,15 +348,15 @@ def _weigh_hours(economy: Economy, own: Nodes) -> tuple[float, float | None]:
 
     The slots of a sleeping node go to the others, so in each slot only the work of the nodes that are on counts.
     """
-    allowed = fair = led = 0.0
+    allowed = due = led = 0.0
     for asleep, blocks in economy.led_while_off.items():
         awake = {one.node: economy.worked[one.node] for one in economy.identities if one.rig not in asleep}
-        share = sum(work for node, work in awake.items() if node in own) / max(1, sum(awake.values()))
+        share = sum(awake.get(node, 0) for node in own) / max(1, sum(awake.values()))
         allowed += blocks.total() * min(1.0, target(share))
-        if share < 1:
-            fair += blocks.total() * share
+        if not awake.keys() <= own:
+            due += blocks.total() * share
             led += sum(blocks[node] for node in own)
-    return allowed / max(1, economy.led.total()), led / fair if fair else None
+    return allowed / max(1, economy.led.total()), led / due if due else None
 
 
 def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
@@ -438,6 +465,7 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
     )
     if tactic > len(strategies):
         raise UnknownScenarioError(f"the option tactic is {tactic}: must be from 0 to {len(strategies)}")
+    option_within(options, "sleep_h", 0, 23)
     if gone * epoch_ms(options) >= recipe.duration_ms:
         raise UnknownScenarioError("the run ends before the member leaves: lower gone_h, or increase --minutes")
     others, setups = _others(recipe, recipe.nodes, away=options["away"] / 100)

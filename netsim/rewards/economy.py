@@ -13,7 +13,7 @@ Source: docs/internals/protocol.md §4 to §8.
 """
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice, takewhile
 from math import exp
@@ -26,15 +26,24 @@ from consensus.blocks.block import REPORTS_MAX, next_seed, skipped_seed
 from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, IncludedReport
 from consensus.blocks.epoch_transition import next_checkpoint
 from consensus.blocks.finality import vote_slot
-from consensus.blocks.state import RECENT, State, fallback_proposers, genesis_state, leaders, must_publish
+from consensus.blocks.state import (
+    RECENT,
+    State,
+    counts_for_leaders,
+    fallback_proposers,
+    genesis_state,
+    leaders,
+    must_publish,
+)
 from consensus.ids import MB, Digest, Network, NodeId, SessionId
 from consensus.members.registry import genesis_registry
-from consensus.members.report import MB_MAX, witnesses
+from consensus.members.report import MB_MAX, pack_statements, witnesses
 from consensus.members.statements import statement_rule, statements_needed
 from consensus.members.tally import Work
 from consensus.params import (
     PER_MILLE,
     RULES_1,
+    RULES_4,
     SERVER_RANK,
     STATE_EPOCHS,
     UNCLE_SLOTS,
@@ -54,12 +63,12 @@ from consensus.rewards.reward import (
     reward,
     work_done,
 )
-from netsim.engine.fault_types import Hours
-from netsim.engine.hours import slots_on
+from netsim.engine.hours import MINUTE_MS
 from netsim.engine.seeds import derive
 from netsim.rewards.operators import Operator, Persona, attendance, create_identities, work_of
 from netsim.rewards.strategies import HONEST, Collude, Strategy
 from node.overlay.consensus.witness_frames import SAMPLED
+from node.overlay.consensus.witnessing import BEGUN_PER_MILLE, LAST, REPORTED_PER_MILLE, WHEN
 
 NETWORK: Final = Network(blake3(b"economy").digest())
 ERROR: Final = 0.1
@@ -95,11 +104,14 @@ class Economy:
         *,
         rules_2_era: int | None = None,
         rules_3_era: int | None = None,
-        hours: Mapping[int, Hours] | None = None,
+        rules_4_era: int | None = None,
+        schedules: Mapping[int, bytearray] | None = None,
+        voters: Collection[int] | None = None,
     ) -> None:
         """Create an economy. The first identity is the first founder, and `sessions` is the mean number per epoch.
 
-        `hours` belong to computers, which are numbered in the order of their operators.
+        `schedules` (netsim.engine.hours) belong to computers, which are numbered in the order of their operators.
+        `voters` are the numbers of the identities that vote, if not all do.
         """
         self.seed = seed
         self.operators = operators
@@ -111,19 +123,28 @@ class Economy:
         nodes = [identity.node for identity in self.identities]
         everything = [rig for operator in operators for rig in operator.rigs]
         self.up = [attendance(seed, number, one.up, slots + 1) for number, one in enumerate(everything)]
-        self.switched_on = {rig: slots_on(own, params.slot_ms, slots + 1) for rig, own in (hours or {}).items()}
+        self.switched_on = {
+            rig: bytes(on[slot * params.slot_ms // MINUTE_MS % len(on)] for slot in range(slots + 1))
+            for rig, on in (schedules or {}).items()
+        }
         for rig, on in self.switched_on.items():
             self.up[rig] = bytearray(map(min, self.up[rig], on))
         for identity in self.identities:
             if 0 < (gone := operators[identity.operator].gone_epoch * params.hour_slots) <= slots:
                 self.up[identity.rig][gone:] = bytes(slots + 1 - gone)
-        self.spec = ConsensusConfig(NETWORK, params, tuple(nodes), rules_2_era=rules_2_era, rules_3_era=rules_3_era)
+        self.spec = ConsensusConfig(
+            NETWORK, params, tuple(nodes), rules_2_era=rules_2_era, rules_3_era=rules_3_era, rules_4_era=rules_4_era
+        )
+        self.times_witnesses = rules_4_era is not None or bool(schedules)
+        """Whether witnesses and reports keep the daemon's times, which matters wherever sleeping witnesses do."""
         self.state: State = genesis_state(self.spec, genesis_registry(nodes, {}))
+        if voters is not None:
+            self.state = _with_voters(self.state, {nodes[number] for number in voters})
         self.server = nodes[0]
         self.begins = params.hour_slots * (usual_epochs(params) // 2 + 1 + settled_epochs(params) + STATE_EPOCHS)
         """The first slot whose leaders are selected by work. Counting starts here."""
-        self.arriving: dict[int, list[tuple[int, NodeId, Work]]] = {}
-        self.pending: dict[tuple[int, NodeId], tuple[int, Work]] = {}
+        self.arriving: dict[int, list[tuple[int, NodeId, IncludedReport]]] = {}
+        self.pending: dict[tuple[int, NodeId], tuple[int, IncludedReport]] = {}
         self.voting: Counter[int] = Counter()
         self.voted: list[NodeId] = []
         """The voters that vote in the current epoch."""
@@ -228,6 +249,8 @@ class Economy:
         begin = epoch * size
         end = (epoch + 1) * size
         shares = [here.count(1, begin, end) / size for here in self.up]
+        watching = self._were_on(epoch, BEGUN_PER_MILLE, WHEN[LAST][1]) if self.times_witnesses else shares
+        reporting = self._were_on(epoch, WHEN[LAST][1], PER_MILLE + REPORTED_PER_MILLE)
         entities = at.registry.entities
         order = at.registry.order
         for node in self.identities:
@@ -237,43 +260,67 @@ class Economy:
                 self.worked[node.node] += work_of(*truth)
             if not uptime:
                 continue
+            if self.times_witnesses and not reporting[node.rig]:
+                self.unwitnessed += work_of(*truth) if self.counts else 0
+                continue
             drawn = witnesses(NETWORK, at.seed, epoch, node.node, entities, order)
-            stated = self._reported(rng, node, truth, [self.by_node[one] for one in drawn], shares)
-            work = statement_rule(at.rules, at.tally, node.node, usual_epochs(self.params))(stated, len(drawn))
+            stated = self._reported(rng, node, truth, [self.by_node[one] for one in drawn], shares, watching)
+            combine = statement_rule(at.rules, at.tally, node.node, usual_epochs(self.params))
+            work = combine([*stated.values()], len(drawn))
             if work is None:
                 self.unwitnessed += work_of(*truth) if self.counts else 0
             else:
                 self.reports += 1
-                self.arriving.setdefault(end + rng.randrange(ARRIVES_SLOTS), []).append((epoch, node.node, work))
+                report = IncludedReport(work, b"", pack_statements(stated) if at.rules >= RULES_4 else b"")
+                self.arriving.setdefault(end + rng.randrange(ARRIVES_SLOTS), []).append((epoch, node.node, report))
+
+    def _were_on(self, epoch: int, first: int, last: int) -> list[float]:
+        """Return 1 for each computer that was online at two moments, in thousandths of an epoch, and else 0."""
+        size = self.params.hour_slots
+        early, late = (min(self.slots, epoch * size + size * moment // PER_MILLE) for moment in (first, last))
+        return [up[early] * up[late] for up in self.up]
 
     def _reported(
-        self, rng: Random, node: Persona, truth: Work, drawn: Sequence[Persona], shares: Sequence[float]
-    ) -> list[Work]:
-        """Return the witness statements that a node includes in its report."""
-        stated: list[tuple[Work, bool]] = []
+        self,
+        rng: Random,
+        node: Persona,
+        truth: Work,
+        drawn: Sequence[Persona],
+        shares: Sequence[float],
+        watching: Sequence[float],
+    ) -> dict[int, Work]:
+        """Return the statements that a node includes in its report, by the position of their witness.
+
+        `shares` is each computer's time online, and `watching` the chance that it would check as an honest witness.
+        """
+        stated: dict[int, tuple[Work, bool]] = {}
         operators = self.operators
         own = node.operator
         self.acts["false storage claims"] += bool(operators[own].strategy.overclaim)
-        for _, operator, rig, _, _ in drawn:
+        for position, (_, operator, rig, _, _) in enumerate(drawn):
             strategy = operators[operator].strategy
             fellow = operator == own
             if isinstance(strategy, Collude) and shares[rig]:
                 self.acts["dishonest witness checks"] += 1
             if strategy is HONEST:
-                if rng.random() < shares[rig] * (1 - UNSEEN):
-                    stated.append((_sample(rng, _measure(rng, truth), operators[own].strategy.overclaim), fellow))
+                if rng.random() < watching[rig] * (1 - UNSEEN):
+                    stated[position] = _sample(rng, _measure(rng, truth), operators[own].strategy.overclaim), fellow
             elif shares[rig] and (statement := strategy.state(_measure(rng, truth), fellow=fellow)) is not None:
-                stated.append(
-                    (Work(min(MB_MAX, statement.storage), min(MB_MAX, statement.relay), statement.uptime), fellow)
-                )
+                capped = Work(min(MB_MAX, statement.storage), min(MB_MAX, statement.relay), statement.uptime)
+                stated[position] = capped, fellow
         needed = statements_needed(self.state.checkpoint.rules, len(drawn))
-        return self.operators[node.operator].strategy.assemble(stated, needed)
+        unused = {position: work for position, (work, _) in stated.items()}
+        chosen = {}
+        for work in operators[own].strategy.assemble([*stated.values()], needed):
+            position = next(position for position in unused if unused[position] == work)
+            chosen[position] = unused.pop(position)
+        return chosen
 
     # Slots
 
     def _new_slot(self, slot: int) -> None:
-        for epoch, node, work in self.arriving.pop(slot, ()):
-            self.pending[epoch, node] = slot, work
+        for epoch, node, report in self.arriving.pop(slot, ()):
+            self.pending[epoch, node] = slot, report
         self._close(slot)
         has_content = bool(self.pending or self.voting[slot] or self.closed[slot])
         self.acts["idle slots"] += not has_content
@@ -285,7 +332,7 @@ class Economy:
         if publisher is None:
             self.state = replace(self.state, slot=slot, seed=skipped_seed(NETWORK, self.state.seed, slot))
             return
-        if busy or rank < SERVER_RANK:
+        if counts_for_leaders(self.spec, self.state, slot, has_content=has_content or rank < SERVER_RANK):
             late = (one for one in drawn[:rank] if not (self.is_up(one) and self._strategy(one).late_header))
             self.due.append((slot, drawn[rank : rank + 1], tuple(late)))
         while self.due and self.due[0][0] < slot - UNCLE_SLOTS:
@@ -359,7 +406,7 @@ class Economy:
             self.acts["censoring blocks"] += bool(self.pending) and not strategy.includes(fellow=False)
             able = (key for key in self.pending if strategy.includes(fellow=self.by_node[key[1]].operator == operator))
         for key in list(islice(able, REPORTS_MAX)):
-            self.included[key] = IncludedReport(self.pending.pop(key)[1], publisher)
+            self.included[key] = self.pending.pop(key)[1]._replace(includer=publisher)
 
     # Sessions and rewards
 
@@ -458,6 +505,16 @@ class Foresight:
                 break
             run += 1
         return run > 0, run
+
+
+def _with_voters(genesis: State, nodes: Collection[NodeId]) -> State:
+    """Return a genesis state in which the other members were admitted without a vote."""
+    at = genesis.checkpoint
+    assert at.roster is not None, "voters cannot be chosen under rules 1"
+    voters = tuple(voter for voter in at.voters if voter.node in nodes)
+    decisions = {node: decision._replace(admitted=node in nodes) for node, decision in at.roster.decisions.items()}
+    at = replace(at, electors=voters, voters=voters, successors=voters, roster=replace(at.roster, decisions=decisions))
+    return replace(genesis, recent=(at,), at_final=at)
 
 
 def _measure(rng: Random, truth: Work) -> Work:

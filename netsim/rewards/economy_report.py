@@ -187,6 +187,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
             f"about {_minutes_needed(numbers, inconclusive):,} would confirm a share of the slots that matches the work"
         )
     if numbers["broken"] and numbers["broken"]["check"] == "Target":
-        summary.append("the limit is 1.33 times the share of the work, plus 0.01: " + numbers["broken"]["sentence"])
+        base = "the work" if numbers["table"][0].get("awake_ratio") is None else "the work of the nodes that are on"
+        summary.append(f"the limit is 1.33 times the share of {base}, plus 0.01: " + numbers["broken"]["sentence"])
     summary.append(f"trace {numbers['digest']}")
     return summary

@@ -32,7 +32,7 @@ from pipeline.programs import python_command
 
 SUPPORTED: Final = frozenset({"crash", "restart", "freeze", "cut", "heal"})
 """The faults that a devnet injects. Departures, churn and mass restarts arrive as crashes."""
-RULES_OPTIONS: Final = ("rules", "adoption_era", "rules_3_era")
+RULES_OPTIONS: Final = ("rules", "adoption_era", "rules_3_era", "rules_4_era")
 FAULT_OPTIONS: Final = frozenset(
     {
         *("share", "times", "dead", "lost", "down", "skew", "rate", "churn_min", "cut_min"),
@@ -144,8 +144,9 @@ def _differences(run: Mapping[str, Any], terms: NetworkTerms) -> list[str]:
     """Return the settings in which the simulated network differs from a network file."""
     spec, real = run["network_spec"], asdict(params_of(terms.genesis))
     changed = [f"{name}={value}" for name, value in spec["parameters"].items() if value != real[name]]
-    if (spec["rules_2_era"], spec["rules_3_era"]) != (terms.rules_2_era, terms.rules_3_era):
-        changed += [f"{name}={run['options'][name]}" for name in RULES_OPTIONS if name in run["options"]]
+    eras = spec["rules_2_era"], spec["rules_3_era"], spec["rules_4_era"]
+    if eras != (terms.rules_2_era, terms.rules_3_era, terms.rules_4_era):
+        changed += [f"{name}={run['options'][name]}" for name in RULES_OPTIONS if run["options"].get(name)]
     return changed
 
 

@@ -38,7 +38,15 @@ def network_file(
 
 
 def network_file_with(
-    path: Path, params: Params, *, rules: int, adoption_era: int, rules_3_era: int, copies: int, lease_d: int
+    path: Path,
+    params: Params,
+    *,
+    rules: int,
+    adoption_era: int,
+    rules_3_era: int,
+    copies: int,
+    lease_d: int,
+    rules_4_era: int = 0,
 ) -> Path:
     """Write a network file with any parameters, rules and storage terms."""
     author = KeyPair.from_seed(bytes(32))
@@ -48,7 +56,14 @@ def network_file_with(
     genesis = Genesis("ours", Mode.SANDBOX, node, created, timing, params.leader_rule, (node,), 0, Carrier.TOR, rules)
     storage = StorageTerms(copies, lease_d * 86_400_000 // (params.slot_ms * params.hour_slots))
     terms = NetworkTerms(
-        genesis, 1, created, (), adoption_era=adoption_era, adoption_3_era=rules_3_era, storage=storage
+        genesis,
+        1,
+        created,
+        (),
+        adoption_era=adoption_era,
+        adoption_3_era=rules_3_era,
+        adoption_4_era=rules_4_era,
+        storage=storage,
     )
     path.write_text(write_file(seal_terms(terms, author), []))
     return path

@@ -113,7 +113,10 @@ def test_liar_cannot_fork_four_voters() -> None:
     [
         ("club-nights", 3, {"sleepers": 4}, "sleepers is 4: must be from 0 to 3"),
         ("club-nights", 3, {"sleep_h": 20}, "ends before the first night is over"),
-        ("club-nights", 3, {"rules": 4}, "rules is 4: must be 1, 2 or 3"),
+        ("club-nights", 3, {"rules": 5}, "rules is 5: must be from 1 to 4"),
+        ("club-life", 3, {"rules_3_era": 2, "rules_4_era": 1}, "must not be below rules_3_era"),
+        ("club-life", 3, {"rules": 4, "rules_4_era": 1}, "add --option rules=3"),
+        ("club-hours", 4, {}, "idle is 2: must be from 0 to 1"),
         ("club-life", 3, {"rules": 1, "adoption_era": 2, "rules_3_era": 1}, "must not be below adoption_era"),
         ("club-nights", 3, {"rules": 2, "adoption_era": 1}, "add --option rules=1"),
         ("club-founder-leaves", 3, {"after_h": 25}, "raise --minutes above 1500"),

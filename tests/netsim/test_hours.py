@@ -14,6 +14,7 @@ from netsim.engine.checks import Broken, judge
 from netsim.engine.fault_types import Crash, Gone, Hours
 from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.engine.world import EPOCH
+from netsim.rewards import cases
 from netsim.rewards.operators import rigs
 from netsim.scenario_kinds import KINDS, Instrumentation, kind_of
 from netsim.scenarios import describe_plan, named, recipe
@@ -91,13 +92,21 @@ def test_gossip_is_expected_only_where_nodes_stay_on() -> None:
 
 
 def test_bound_allows_for_the_slots_of_those_who_sleep() -> None:
-    options = {"colluders": "1", "tactic": "2", "times": "1", "away": "0"}
+    options = {"colluders": "1", "tactic": "2", "times": "1", "away": "0", "rules": "4"}
     _, made = staged("poot-collude", 6, 4 * 1_440, options, Hours("04:00-22:00", (0, 1, 2, 3, 4)))
     made.play(lambda _played, _of: None)
     (row,) = made.rows
     assert row.share_slots > 1.33 * row.share_work + 0.01
     assert row.is_within
-    assert row.awake_ratio == pytest.approx(1, abs=0.4)
+    assert row.awake_ratio == pytest.approx(1, abs=0.33)
+
+
+def test_bound_with_hours_still_notices_a_gain(monkeypatch) -> None:
+    monkeypatch.setattr(cases, "ADVERSARIES_MAX", 100)
+    options = {"colluders": "3", "tactic": "1", "real": "10", "sleep_h": "4"}
+    _, made = staged("poot-collude", 5, 2 * 1_440, options)
+    made.play(lambda _played, _of: None)
+    assert made.violations()
 
 
 def test_office_of_the_manual_shows_what_rules_3_credit(tmp_path, capsys) -> None:

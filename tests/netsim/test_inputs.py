@@ -38,8 +38,8 @@ pytestmark = pytest.mark.component
 
 UNUSUAL = Params(60_000, 10, 5, 50, 4_000, 30_000, 48, 7, 20, 9_000, 11, 13, LeaderRule.BANDS)
 """Every value differs from mainnet's and from that of any scenario."""
-UNUSUAL_TERMS = {"rules": 1, "adoption_era": 2, "rules_3_era": 4, "copies": 4, "lease_d": 90}
-NEW_TERMS = {"rules": 3, "adoption_era": 0, "rules_3_era": 0, "copies": 5, "lease_d": 730}
+UNUSUAL_TERMS = {"rules": 1, "adoption_era": 2, "rules_3_era": 4, "rules_4_era": 5, "copies": 4, "lease_d": 90}
+NEW_TERMS = {"rules": 3, "adoption_era": 0, "rules_3_era": 0, "rules_4_era": 0, "copies": 5, "lease_d": 730}
 NETWORKS = {"ordinary": (MAINNET, NEW_TERMS), "unusual": (UNUSUAL, UNUSUAL_TERMS)}
 WITH_NETWORK = [name for name, one in SCENARIOS.items() if KINDS[one.kind].has_slots or "copies" in one.options]
 
@@ -52,9 +52,9 @@ def build(name, options, nodes=5, minutes=None):
 
 def settings_of(params, spec):
     """Return consensus parameters, and the rules of a ConsensusConfig or NetworkTerms, by their option names."""
-    second, third = spec.rules_2_era, spec.rules_3_era
-    rules = 1 + (second == 0) + (third == 0)
-    return {**asdict(params), "rules": rules, "adoption_era": second or 0, "rules_3_era": third or 0}
+    eras = {"adoption_era": spec.rules_2_era, "rules_3_era": spec.rules_3_era, "rules_4_era": spec.rules_4_era}
+    rules = 1 + [*eras.values()].count(0)
+    return {**asdict(params), "rules": rules, **{name: era or 0 for name, era in eras.items()}}
 
 
 class EconomyStartedError(Exception):
@@ -109,6 +109,12 @@ def test_every_setting_of_a_network_file_is_used_or_named(name, network, files):
     assert used == {key: stated[key] for key in used}
     left_out = stated.keys() - used.keys() if network == "unusual" else set()
     assert {*unsimulated_settings(what, files[network])} == left_out
+
+
+@pytest.mark.parametrize("name", ["agree-steady", "poot-baseline"])
+def test_network_file_can_start_with_rules_4(name, tmp_path):
+    file = network_file_with(tmp_path / "new.network", MAINNET, **NEW_TERMS | {"rules": 4})
+    assert used_by(name, build(name, with_network_file(SCENARIOS[name], file, {}))[1])["rules"] == 4
 
 
 @pytest.mark.parametrize("name", [name for name in SCENARIOS if name not in WITH_NETWORK])
