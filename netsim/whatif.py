@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from netsim.forecast import choices, choices_report, description, groups, report
-from netsim.forecast.club_runs import simulate_choices
+from netsim.forecast.club_runs import choose_voters, simulate_choices, simulate_credit
 from netsim.forecast.description import NetworkDescription
 from netsim.forecast.estimates import answers
 from netsim.forecast.groups import ClubDescription
@@ -82,6 +82,17 @@ def _compare_choices(club: ClubDescription, seeds: range, workers: Workers, out:
     }
     runs = _run_parts(tasks, workers)
     numbers = choices.compare(club, runs["voters"], runs["copies"])
+    voters = choose_voters(club, numbers["best"]["voters"])
+    credit_tasks = [
+        Task(
+            f"credit, seed {seed}",
+            partial(simulate_credit, simulated, voters, storage[str(numbers["best"]["copies"])]["held_gb"], seed),
+            out and folder(out / "credits", seed),
+            COSTS["credits"],
+        )
+        for seed, storage in zip(seeds, runs["copies"], strict=True)
+    ]
+    numbers["credit"] = choices.sum_credit(club, voters, _run_parts({"credits": credit_tasks}, workers)["credits"])
     return Forecast(numbers, choices_report.format_summary(numbers), choices_report.page(numbers))
 
 

@@ -1,7 +1,7 @@
 """Judges each number of voters and of copies against a club's targets, and recommends the best, as JSON data."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 from statistics import fmean
 from sys import float_info
@@ -60,6 +60,33 @@ def compare(club: ClubDescription, finality: Runs, storage: Runs) -> dict[str, A
         "suffices": not (best_voters["shortfalls"] or best_copies["shortfalls"]),
         "steps": [*creation_steps(club, choose_voters(club, best_voters["voters"]), best_copies["copies"])],
     }
+
+
+def sum_credit(club: ClubDescription, voters: Sequence[int], runs: Runs) -> dict[str, Any]:
+    """Return each group's work, credit, slots and votes, from each seed's result of `simulate_credit`."""
+
+    def total(name: str, nodes: Iterable[int]) -> int:
+        return sum(run[name][node] for node in nodes for run in runs)
+
+    everyone = range(len(club.members))
+    epochs = sum(run["epochs"] for run in runs)
+    groups = []
+    for group in club.groups:
+        nodes = [node for node, member in enumerate(club.members) if member is group]
+        voting = [node for node in nodes if node in voters]
+        shares = {
+            f"share_{name}": total(name, nodes) / max(1, total(name, everyone)) for name in ("work", "credit", "slots")
+        }
+        groups.append(
+            {
+                "name": group.name,
+                "credited": total("credit", nodes) / work if (work := total("work", nodes)) else None,
+                **shares,
+                "voters": len(voting),
+                "votes_cast": total("votes", voting) / max(1, epochs * len(voting)) if voting else None,
+            }
+        )
+    return {"rules": club.network.newest_rules, "groups": groups}
 
 
 def _network_with(club: ClubDescription, copies: int) -> NetworkDescription:

@@ -3,6 +3,8 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from consensus.params import RULES_4
+from netsim.consensus.promises import CREDIT_TOLERANCE
 from netsim.forecast.report import format_number
 from netsim.results.chart import COLOURS, Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryTable, format_table
@@ -161,8 +163,39 @@ def _groups_section(forecast: Row) -> _TableSection:
     return _TableSection("Each node's costs", source, SummaryTable([head, *rows], frozenset({0, 1})), notes)
 
 
+def _percent(share: float | None) -> str:
+    return "-" if share is None else f"{100 * share:.0f} %"
+
+
+def _credit_section(forecast: Row) -> _TableSection:
+    credit = forecast["credit"]
+    head = ("group", "work", "credit", "slots", "work credited", "voters", "votes cast")
+    rows = [
+        (
+            group["name"],
+            *(_percent(group[name]) for name in ("share_work", "share_credit", "share_slots", "credited")),
+            str(group["voters"]),
+            _percent(group["votes_cast"]),
+        )
+        for group in credit["groups"]
+    ]
+    remedy = "set rules = 4" if credit["rules"] < RULES_4 else "it needs longer hours, or witnesses that share them"
+    notes = [
+        "work is storage times hours; work, credit and slots are the whole group's share of the network's",
+        "nodes that stay on also get the slots of those that sleep; a voter can cast one vote per epoch",
+        *(
+            f"group {group['name']} is credited with only {_percent(group['credited'])} of its work: {remedy}"
+            for group in credit["groups"]
+            if group["credited"] is not None and group["credited"] < 1 - CREDIT_TOLERANCE
+        ),
+    ]
+    source = f"Simulated for the chosen voters and copies, under rules {credit['rules']}."
+    return _TableSection("Credit, slots and votes", source, SummaryTable([head, *rows], frozenset({0})), notes)
+
+
 def _sections(forecast: Row) -> list[_TableSection]:
-    return [_voters_section(forecast), _copies_section(forecast), _groups_section(forecast)]
+    sections = [_voters_section(forecast), _copies_section(forecast), _groups_section(forecast)]
+    return [*sections, _credit_section(forecast)] if "credit" in forecast else sections
 
 
 def format_summary(forecast: Row) -> list[str]:

@@ -1,7 +1,7 @@
 """The simulations of a club: the daemon's consensus for each number of voters, and its replication for each of copies.
 
 Neither depends on the other, because replication continues while finality waits. With one seed, every choice meets the
-same outages, so that the choices differ by more than chance.
+same outages, so that the choices differ by more than chance. Credit depends on both, and is simulated for the best.
 """
 
 from collections import Counter
@@ -12,7 +12,7 @@ from statistics import fmean
 from typing import Any, Final, NamedTuple
 
 from consensus.blocks.finality import quorum_size
-from consensus.params import PER_MILLE, bounds
+from consensus.params import MAINNET, PER_MILLE, bounds
 from netsim.catalogue import MINUTE, named
 from netsim.consensus import scenarios
 from netsim.engine.checks import judge
@@ -21,14 +21,16 @@ from netsim.engine.hours import DAY
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
 from netsim.forecast.groups import ClubDescription, outages
-from netsim.forecast.parts import durability_options
-from netsim.network_rules import epoch_ms, params_from_options
+from netsim.forecast.parts import EPOCH_LEAST_MS, durability_options
+from netsim.network_rules import epoch_ms, network_of, params_from_options
 from netsim.replicas.census import DEPARTURE
 from netsim.replicas.durability import limits_of
 from netsim.replicas.leases import REPLICA_BYTES
 from netsim.replicas.loss import SESSION_CHUNKS
 from netsim.replicas.population import DAY_MS, Population
 from netsim.results.live import RunProgress
+from netsim.rewards.economy import Economy
+from netsim.rewards.operators import Operator, Rig
 from netsim.scenarios import recipe
 from node.overlay.replica_protocol.host_messages import Fetch, StoragePolicy, Untimely
 from node.overlay.replicas.always_on import JUDGED_EPOCHS, with_enough_uptime
@@ -43,6 +45,8 @@ OBSERVED_DAYS: Final = 7
 """A whole week of hours, and on mainnet a change of era, at which surplus copies are deleted."""
 CALM_DAYS: Final = 2
 """If every day has the same hours and this many pass without a repair, the rest of the week is not simulated."""
+CREDIT_EPOCHS: Final = 72
+"""The least time for credits and weights to settle, and again for counting them."""
 SAMPLE_MS: Final = 15 * MINUTE
 
 
@@ -95,6 +99,37 @@ def simulate_finality(
     return {
         "waits_h": [seconds / 3_600 for seconds in stage.measures.waits_s],
         "broken": broken and f"{len(voters)} voters, seed {seed}: {broken.check}: {broken.sentence}",
+    }
+
+
+def simulate_credit(
+    club: ClubDescription, voters: Sequence[int], held_gb: Sequence[float], seed: int
+) -> dict[str, Any]:
+    """Run the consensus' credit and election for nodes that store these GB. Return each node's totals as JSON data."""
+    network = club.network
+    params = params_from_options(network.rules)
+    if epoch_ms(network.rules) < EPOCH_LEAST_MS:  # days of such epochs would take hours
+        params = replace(MAINNET, leader_rule=params.leader_rule)
+    cycles = ceil(CREDIT_EPOCHS * params.hour_slots * params.slot_ms / (club.cycle_days * DAY_MS))
+    days = cycles * club.cycle_days
+    slots = days * DAY_MS // params.slot_ms
+    economy = Economy(
+        seed,
+        [Operator(str(node), (Rig(round(1_000 * gb), 0, PER_MILLE),)) for node, gb in enumerate(held_gb)],
+        params,
+        2 * slots,
+        0,
+        schedules={node: club.schedule(node, seed, 2 * days) for node in range(len(held_gb))},
+        voters=voters,
+        **network_of({"rules": network.newest_rules}).eras,
+    )
+    economy.run(slots)
+    economy.reset_totals()
+    economy.run(2 * slots)
+    totals = {"work": economy.worked, "credit": economy.credited, "slots": economy.led, "votes": economy.votes_cast}
+    return {
+        "epochs": economy.epochs,
+        **{name: [total[identity.node] for identity in economy.identities] for name, total in totals.items()},
     }
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple, get_type_hints
 
-from consensus.params import MAINNET, LeaderRule
+from consensus.params import MAINNET, RULES_4, LeaderRule
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX
 from netsim import network_rules
@@ -23,8 +23,14 @@ from node.text.value_parsers import decode_text
 DEFAULT_COPIES: Final = named("durability").options["copies"]
 AVAILABILITY_MIN: Final = 100 - AWAY_MAX
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
-ALIASES: Final = {"copies": "replicas", "departures": "departure", "replace_d": "replace_days", "disks": "disk_failure"}
-"""The options of the durability scenario that a description accepts for its own keys."""
+ALIASES: Final = {
+    "copies": "replicas",
+    "departures": "departure",
+    "replace_d": "replace_days",
+    "disks": "disk_failure",
+    "rules": "rules_version",
+}
+"""The options of scenarios that a description accepts for its own keys."""
 
 
 class FieldRange(NamedTuple):
@@ -83,6 +89,9 @@ class NetworkDescription:
     session_mb: Annotated[int, FieldRange(1, 100_000, "mean size of a one-hour session in MB")] = 60
     kept_days: Annotated[int, FieldRange(1, 3_650, "retention period of a session, in days")] = 90
     leader_rule: Annotated[str, "sortition, rank or bands"] = "sortition"
+    rules_version: Annotated[
+        int, FieldRange(0, RULES_4, f"version of the consensus rules; 0: the network file's, or else {DEFAULT_RULES}")
+    ] = 0
     network: Annotated[str, "a network file, relative to this file, that supplies the parameters not set here"] = ""
     parameters: Mapping[str, int] = field(default_factory=dict)
     """All consensus parameters that differ from mainnet's. A file sets them by name, like the other keys."""
@@ -100,7 +109,15 @@ class NetworkDescription:
     @property
     def version(self) -> dict[str, int]:
         """The network's version of the rules as scenario options."""
-        return network_rules.version_options_of(Path(self.network)) if self.network else {"rules": DEFAULT_RULES}
+        if self.network and not self.rules_version:
+            return network_rules.version_options_of(Path(self.network))
+        return {"rules": self.rules_version or DEFAULT_RULES}
+
+    @property
+    def newest_rules(self) -> int:
+        """The version of the rules once the network has made its upgrades."""
+        version = self.version
+        return max([version["rules"], *(rules for rules, name in network_rules.ERA_OPTIONS.items() if name in version)])
 
     @property
     def storage(self) -> dict[str, int]:

@@ -233,6 +233,6 @@ def _contradictions(
         (most <= may_vote, f"{may_vote} nodes may vote, but {most} must: set vote = true in a group, or lower voters"),
         (any(group.disk_gb for group in groups), "no group offers disk space: raise disk_gb"),
         (any(group.recorded_gb for group in groups), "no group records anything: raise recorded_gb"),
-        (network.version["rules"] != RULES_1, "voters cannot be chosen under rules 1: remove the network file"),
+        (network.version["rules"] != RULES_1, "voters cannot be chosen under rules 1: set rules = 4"),
     )
     return [message for holds, message in rules if not holds]

@@ -18,7 +18,14 @@ from netsim.catalogue import UnknownScenarioError
 from netsim.engine.hours import DAY
 from netsim.engine.world import EPOCH
 from netsim.forecast import choices, choices_report
-from netsim.forecast.club_runs import EPOCH_SLOTS, ClubStorage, choose_voters, count_quorum, simulate_finality
+from netsim.forecast.club_runs import (
+    EPOCH_SLOTS,
+    ClubStorage,
+    choose_voters,
+    count_quorum,
+    simulate_credit,
+    simulate_finality,
+)
 from netsim.forecast.groups import EXAMPLE, MONTH_DAYS, ClubDescription, outages, read
 from netsim.replicas.population import DAY_MS
 from node.alerts.rules import RULES
@@ -43,9 +50,9 @@ def describe(tmp_path):
     return write_and_read
 
 
-def test_club_of_the_manual_takes_ten_lines(describe) -> None:
+def test_club_of_the_manual_takes_eleven_lines(describe) -> None:
     club = describe(CLUB)
-    assert len([line for line in CLUB.splitlines() if line]) == 10
+    assert len([line for line in CLUB.splitlines() if line]) == 11
     assert (club.network.nodes, club.voters, club.copies) == (12, (1, 2, 3, 4, 7), (3, 4, 5, 6, 7))
     assert club.network.sessions == pytest.approx(10)
     assert describe(CLUB.replace("\n", "\r\n").encode("utf-8-sig")) == describe(CLUB.encode("utf-16")) == club
@@ -120,7 +127,8 @@ def test_nights_coincide_and_random_outages_do_not(describe) -> None:
         ("[groups.a]\nnodes = 100\n[groups.b]", "2 to 100 nodes, not 101"),
         ("[groups.a]\nnodes = 3\ndisk_gb = 0", "no group offers disk space"),
         ("[groups.a]\nnodes = 3\nrecorded_gb = 0", "no group records anything"),
-        ('network = "old.network"\n' + CLUB, "voters cannot be chosen under rules 1"),
+        (CLUB.replace("rules = 4", "rules = 5"), "rules_version is 5: must be a whole number from 0 to 4"),
+        (CLUB.replace("rules = 4", 'network = "old.network"'), "voters cannot be chosen under rules 1"),
     ],
 )
 def test_mistake_is_named(describe, tmp_path, text, says) -> None:
@@ -177,6 +185,20 @@ def test_calculated_quorum_matches_the_simulated_stall(simulated) -> None:
     assert [bool(row["shortfalls"]) for row in forecast["voters"]] == [True, True, False, True]
     assert forecast["best"]["voters"] == 3
     assert compare(simulated, replace(simulated.club, voters=(1, 2)))["best"]["voters"] == 1
+
+
+@pytest.mark.parametrize(("rules", "credited"), [(3, (0, 0)), (4, (0.97, 0.87))])
+def test_forecast_shows_each_groups_credit_slots_and_votes(describe, simulated, rules, credited) -> None:
+    groups = '[groups.servers]\nnodes = 2\n[groups.laptops]\nnodes = 3\nhours = "09:00-18:00"\n'
+    club = describe(f"rules = {rules}\navailability = 100\n{groups}")
+    credit = choices.sum_credit(club, [0, 1, 2], [simulate_credit(club, [0, 1, 2], [500, 5, 50, 50, 50], 1)])
+    servers, laptops = credit["groups"]
+    assert (servers["credited"], laptops["credited"]) == pytest.approx(credited, abs=0.05)
+    assert laptops["share_work"] == pytest.approx(150 * 9 / (150 * 9 + 505 * 24))
+    assert 0 < laptops["share_slots"] < 9 / 24
+    assert [(group["voters"], group["votes_cast"]) for group in credit["groups"]] == [(2, 1), (1, 9 / 24)]
+    lines = choices_report.format_summary(compare(simulated) | {"credit": credit})
+    assert ("  group laptops is credited with only 0 % of its work: set rules = 4" in lines) == (rules == 3)
 
 
 def test_stall_alert_is_the_daemons() -> None:
@@ -281,6 +303,7 @@ def test_edited_description_replaces_its_forecast(tmp_path, capsys) -> None:
         return printed
 
     before, after = forecast(1), forecast(2)
+    assert after["credit"]["groups"][0]["share_credit"] == 1
     assert (after["suffices"], after["copies"][0]["placed"]) == (False, 1)
     assert after["copies"][0]["lost_ppm"] > 1.5 * before["copies"][0]["lost_ppm"]
     page = (out / "report.html").read_text()
