@@ -11,7 +11,7 @@ from netsim.consensus.promises import CreditFollowsWork, MissesDeserved, VotesEa
 from netsim.consensus.random_clubs import club_recipe
 from netsim.consensus.scenarios import AgreementStage, own_faults, stage
 from netsim.engine.checks import judge
-from netsim.engine.fault_types import Admit, Join
+from netsim.engine.fault_types import Admit, Cut, Join
 from netsim.engine.faults import Plan
 from netsim.engine.world import EPOCH
 from netsim.fuzz import random_recipe
@@ -79,6 +79,12 @@ def test_few_voters_gain_one_only_by_a_decision(monkeypatch) -> None:
     assert [made.measures.numbers()["voters"]["last"] for made in (waiting, admitted)] == [3, 4]
     monkeypatch.setattr(membership, "takes_voters_by_work", lambda _at: True)
     assert "node 3 joined 3 voters without a decision" in grow().broken.sentence
+
+
+def test_even_split_ends_after_a_partition_across_the_upgrade() -> None:
+    """Each side has all the weight on its own branch, so both keep publishing at rank 0 and neither gets ahead."""
+    cut = Cut("out", 990_143, (0,), (1, 2), 5_520_466)
+    assert play("club-life", 34, 3, 186, cut, founders=2, reports=1, rules_4_era=2).broken is None
 
 
 def test_random_hours_have_weekends_two_zones_and_short_days() -> None:
