@@ -329,10 +329,9 @@ def track_credit(home: Home, status: NodeStatus, figures: Mapping[str, int], now
         return others
     if (work := _own_work(home)) is None:
         return dict(figures)
-    credited = _last_credited(work)
-    if _UNCREDITED_SINCE in figures and credited <= figures.get(_CREDITED, -1):
+    if _UNCREDITED_SINCE in figures and not _has_new_credit(work, figures):
         return {**figures, _UNCREDITED_SINCE: min(now, figures[_UNCREDITED_SINCE])}
-    return others | {_CREDITED: credited, _UNCREDITED_SINCE: now}
+    return others | {_CREDITED: _last_credited(work), _UNCREDITED_SINCE: now}
 
 
 def credit_findings(home: Home, status: DaemonStatus, figures: Mapping[str, int], now: int) -> Iterator[Finding]:
@@ -341,7 +340,9 @@ def credit_findings(home: Home, status: DaemonStatus, figures: Mapping[str, int]
     if waited < DAY_MS or not _is_storing(status) or (work := _own_work(home)) is None:
         return
     reason = explain_credit(work)
-    if reason is None or reason["code"] in _REPORTED_ELSEWHERE or _last_credited(work) > figures.get(_CREDITED, -1):
+    if reason is None or reason["code"] in _REPORTED_ELSEWHERE or _has_new_credit(work, figures):
+        return
+    if any(map(has_own_credit, _last_day(work, work["conditions"]).reported)):  # its epochs are longer than an hour
         return
     yield Finding(
         "credit.waiting" if reason["code"] in _WAITING else "credit.none",
@@ -362,3 +363,8 @@ def _own_work(home: Home) -> CreditBreakdown | None:
 
 def _last_credited(work: CreditBreakdown) -> int:
     return max((row["hour"] for row in work["hours"] if has_own_credit(row)), default=-1)
+
+
+def _has_new_credit(work: CreditBreakdown, figures: Mapping[str, int]) -> bool:
+    """Return whether the last credit is another than before. In a new network its epoch can be lower."""
+    return _last_credited(work) not in {-1, figures.get(_CREDITED)}

@@ -179,3 +179,12 @@ def test_the_day_starts_again_with_each_credit_and_a_weekend_is_no_fault(monitor
 def test_a_newcomer_is_only_informed(monitor: Monitor) -> None:
     monitor.work = breakdown(registered=False, was_registered=False, hours=[])
     assert [name for name, _ in monitor.run(48)] == ["CreditWaits"]
+
+
+def test_credit_in_a_new_network_counts_although_its_epochs_are_lower(monitor: Monitor) -> None:
+    monitor.work = breakdown(hours=epochs(24, last=9000), settled_hour=9000)
+    monitor.run(1)
+    monitor.work = breakdown()
+    assert monitor.run(48) == []
+    monitor.work = breakdown(settled_hour=SETTLED + 48)
+    assert [name for name, _ in monitor.run(2)] == ["NoCredit"]
