@@ -5,6 +5,7 @@ from typing import Final
 
 from consensus.params import STATE_EPOCHS, Params, settled_epochs
 from node.health.calls import STATUS, DaemonStatus
+from node.health.credit import has_own_credit
 from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
 from node.network_spec.inspection_calls import BLOCKS, SLOTS_MAX, BlocksArguments, LookupResult
 from node.testbed.cli_runner import ask_in_thread
@@ -49,7 +50,7 @@ class DevnetActivity:
     nodes: list[NodeActivity]
     blocks: list[LedBlock]
     weighted_from_slot: int | None
-    """The first slot whose leaders were elected by credited work; None while nobody has any."""
+    """The slot from which `blocks_led` counts; None while nobody has credit."""
 
     @property
     def credited_nodes(self) -> int:
@@ -82,7 +83,7 @@ class DevnetActivity:
             return [*lines, "No leader has been elected by work yet: the machine was too busy for the nodes' checks."]
         return [
             *lines,
-            f"Credit adds up each epoch. Blocks count from slot {self.weighted_from_slot}, when it first applied.",
+            f"Credit adds up each epoch, and has decided the election since slot {self.weighted_from_slot}.",
         ]
 
 
@@ -98,9 +99,13 @@ def lookup_lines(asker: DevNode, lookup: LookupResult) -> list[str]:
 
 
 def first_weighted_slot(params: Params, breakdowns: list[CreditBreakdown]) -> int | None:
-    """Return the first slot whose weights include any of these credits, or None if there are none."""
-    epochs = [row["hour"] for work in breakdowns for row in work["hours"] if row["work"]]
-    return (min(epochs) + settled_epochs(params) + STATE_EPOCHS) * params.hour_slots if epochs else None
+    """Return a slot from which the weights include credit of each node that has any, or None if none has.
+
+    The founder is registered before the others, and may have all the weight until their first credit applies.
+    """
+    credited = [[row["hour"] for row in work["hours"] if has_own_credit(row)] for work in breakdowns]
+    firsts = [epochs[0] for epochs in credited if epochs]
+    return (max(firsts) + settled_epochs(params) + STATE_EPOCHS) * params.hour_slots if firsts else None
 
 
 async def survey_activity(net: Devnet, owner: DevNode, params: Params) -> DevnetActivity:

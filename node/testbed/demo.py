@@ -70,7 +70,7 @@ RUN: Final = Path(__file__).parents[2] / ".run"
 """The directory in the checkout where the demonstration leaves its files."""
 CHUNKS: Final = 3
 NODES: Final = 5
-CHUNK_MB: Final = (5, 8)
+CHUNK_MB: Final = (3, 5)
 """Smaller than the default, so that the demonstration takes less than two minutes."""
 TIMING: Final = Timing(2, 3, 3, 12, 199, 1_200, 30, report_slots=3)
 """Epochs of six seconds, because several must pass between the first copy and the first election by work."""
@@ -196,6 +196,11 @@ def _progress(stage: Demonstration) -> list[Chunk]:
     return []
 
 
+async def _has_anchored_head(stage: Demonstration) -> bool:
+    """Return whether a head of the running session is in a block. The first takes about as long as three chunks."""
+    return any(session["heads"] for session in (await ask_in_thread(stage.home.path, ANCHORS))["sessions"].values())
+
+
 async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], float]:
     began = time.monotonic()
     async with _desktop(stage.plan.display) as (name, what):
@@ -214,7 +219,7 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
                     while recorder.poll() is None:
                         video = [chunk for chunk in _progress(stage) if chunk.stream is Stream.VIDEO]
                         progress.update(sum(chunk.plain for chunk in video), f"({len(video)} of {chunks})")
-                        if len(video) >= chunks:
+                        if len(video) >= chunks and (chunks < CHUNKS or await _has_anchored_head(stage)):
                             break
                         await trio.sleep(POLL_S)
             finally:

@@ -87,4 +87,5 @@ def test_journey_completes_beside_twenty_busy_processes(directory, has_programs)
     result = json.loads(done.stdout.splitlines()[-1])
     assert (result["transport"], result["generated"]) == (("tor", False) if has_programs else ("loopback", True))
     assert (result["anchored"], result["lookup"]["found"], NOTE in result["edits"]["notes"]) == ("final", True, True)
+    assert result["heads_anchored"]
     assert_shows_a_running_clock(result["video"])
