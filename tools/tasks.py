@@ -33,6 +33,7 @@ BENCH_NEEDS: Final = {
     "gossip": ("dev", "run", "js=tests/interop", "libp2p"),
     "dht": ("dev", "run", "js=tests/interop"),
     "cluster": ("dev", "apt=iproute2"),
+    "memory": ("dev", "run"),
     "member": ("dev", "run", "apt=strace"),
     "tron": ("dev", "run", "js=tests/rpc"),
     "backup": ("dev", "apt=util-linux", "apt=restic"),

@@ -78,7 +78,9 @@ def make_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to compare with")
     parser.add_argument("--hour", action="store_true", help="office: simulate a whole hour instead of four minutes")
-    parser.add_argument("--minutes", type=_count, metavar="N", help="club, member: measured time (default: 60)")
+    parser.add_argument(
+        "--minutes", type=_count, metavar="N", help="club, member, memory: measured time (default: 60; memory: 110)"
+    )
     parser.add_argument("--blocks", type=_count, metavar="N", help="join: minting blocks (default: 20000)")
     parser.add_argument(
         "--checkpoint-mb",
