@@ -516,3 +516,19 @@ def test_witness_that_earns_but_attests_nothing_is_named_in_an_alert(monkeypatch
     findings = {finding.code: finding.mend for finding in status_findings(status)}
     assert denier.hex()[:12] in findings["witness.denying"]
     assert [alert.alert for alert in evaluate_rules({}, findings, Millis(0), Millis(1))[1]] == ["WitnessDenies"]
+
+
+@pytest.mark.parametrize(("rules_4_era", "hours"), [(None, [0, 0, 0]), (0, [0.5, 1, 1])])
+def test_laptop_earns_from_the_epoch_in_which_it_is_switched_on(rules_4_era: int | None, hours: list[float]) -> None:
+    society = SharedConsensusSetup(5, NODES, NODES, MAINNET, 0, 0, rules_4_era)
+    world = World(5, lambda me, _rng, records: Observer(society, society.ids.index(me), records, ""))
+    began = world.now
+    laptop = [world.add(node) for node in society.ids][-1]
+    world.run(began + EPOCH_MS // 2)
+    world.end(laptop)
+    world.run(began + 2 * EPOCH_MS + 2 * EPOCH_MS // 5)  # after the first check
+    world.start(laptop)
+    world.run(began + 8 * EPOCH_MS + EPOCH_MS // 10)
+    tally = world.nodes[0].machine.participant.head().checkpoint.tally
+    earned = [epoch.get(laptop.id).work for epoch in tally.epochs if epoch.epoch in {2, 3, 4}]
+    assert earned == [share * (HELD * SIZE // 1_000_000) for share in hours]
