@@ -7,6 +7,7 @@ Source: docs/internals/protocol.md §4.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Final
 
 from consensus.blocks.checkpoint import (
@@ -71,13 +72,14 @@ def vote_share(at: Checkpoint, node: NodeId) -> int:
     """Return the share of its due votes that a node has cast, in thousandths, under the checkpoint's rules.
 
     Rules 4 excuse the epochs in which it was off. Its uptime already accounts for those, so a laptop would pay twice.
+    They also excuse the epoch in which it came back, since its slot for voting may have passed by then.
     """
     duty = at.duties.get(node)
     if at.rules < RULES_4 or duty is None:
         return votes_per_mille(at.duties, node)
     online = 0
-    for settled in at.tally.epochs[-ACTIVE_EPOCHS:]:
-        if _was_online(settled, node):
+    for earlier, settled in pairwise(at.tally.epochs[-ACTIVE_EPOCHS - 1 :]):
+        if _was_online(earlier, node) and _was_online(settled, node):
             online |= 1 << (at.epoch - 1 - settled.epoch)
     return votes_per_mille({node: Duty(duty.voted, duty.due & online)}, node)
 

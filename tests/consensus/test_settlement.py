@@ -178,6 +178,14 @@ def test_abstention_counts_from_the_first_settled_epoch_online(rules_4_era, epoc
     assert vote_share(club.run(epochs).recent[-1], club.nodes[2]) == share
 
 
+def test_no_vote_is_due_in_the_epoch_in_which_a_laptop_is_switched_on():
+    club = servers_and_laptops()
+    at, laptop = club.run(48).recent[-1], club.nodes[2]
+    morning, later = (1 << (at.epoch - 1 - 24 - hour) for hour in DAY[:2])
+    shares = [vote_share(replace(at, duties={laptop: Duty(0, due)}), laptop) for due in (morning, later)]
+    assert shares == [1_000, 0]
+
+
 def test_earlier_rules_hold_a_laptops_nights_against_it():
     club = servers_and_laptops(rules_4_era=None)
     assert vote_share(club.run(48).recent[-1], club.nodes[2]) == 333
