@@ -24,17 +24,36 @@ from consensus.blocks.block import (
     sign_header,
     vrf_input,
 )
-from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, checkpoint_digest, compute_weights
+from consensus.blocks.checkpoint import (
+    Checkpoint,
+    ConsensusConfig,
+    IncludedReport,
+    checkpoint_digest,
+    compute_weights,
+    genesis_checkpoint,
+)
 from consensus.blocks.finality import Vote, sign_vote, voters_root
 from consensus.blocks.inclusion import Rules
+from consensus.blocks.settlement import settle
 from consensus.blocks.state import State, at_slot, leaders, state_digest
 from consensus.blocks.transition import extend
 from consensus.history.snapshot import credits_row, read, rows_of
-from consensus.ids import Digest, Network
+from consensus.ids import Digest, Network, NodeId
 from consensus.members import report
+from consensus.members.registry import genesis_registry
 from consensus.members.schedule import ranks
-from consensus.members.tally import Credit, EpochCredits, Work, advance, recompute, sum_credits, usual_work, weights
-from consensus.params import MAINNET, USUAL_EPOCHS, LeaderRule
+from consensus.members.tally import (
+    Credit,
+    EpochCredits,
+    Tally,
+    Work,
+    advance,
+    recompute,
+    sum_credits,
+    usual_work,
+    weights,
+)
+from consensus.params import MAINNET, USUAL_EPOCHS, WITNESSES, LeaderRule
 from consensus.records import pack
 from consensus.signing import verify_as_is
 from netsim.consensus.network import SharedConsensusSetup
@@ -76,6 +95,7 @@ def main(_folder: Path, rounds: int, *, nodes: int = 10_000) -> None:
     snapshot = rows_of(state)
     rows_kept = {name: credits_row(epoch) for name, epoch in snapshot.epochs.items()}
     measured[f"usual work of {nodes:,} nodes"] = None, _times(rounds, lambda: usual_work(whole, USUAL_EPOCHS))
+    measured[f"settling {nodes:,} reports by rules 4"] = None, _times(rounds, _settlement(whole))
     measured[f"a snapshot of {nodes:,} nodes"] = None, _times(rounds, lambda: rows_of(state))
     measured["loading that snapshot"] = (
         None,
@@ -97,6 +117,16 @@ def _times(rounds: int, what: Callable[[], object]) -> list[float]:
         what()
         spent.append(1_000 * (time.process_time() - began))
     return spent
+
+
+def _settlement(whole: Tally) -> Callable[[], object]:
+    """Return a function that settles an epoch in which all nodes of a credit window have reported."""
+    nodes = tuple(map(NodeId, whole.sums))
+    spec = ConsensusConfig(Network(bytes(32)), MAINNET, nodes, rules_2_era=0, rules_3_era=0, rules_4_era=0)
+    at = replace(genesis_checkpoint(spec, genesis_registry(nodes, {})), epoch=EPOCHS, tally=whole)
+    work = Work(1_000, 10, 1_000)
+    included = IncludedReport(work, nodes[0], report.pack_statements(dict.fromkeys(range(WITNESSES), work)))
+    return lambda: settle(spec, [at], dict.fromkeys(nodes, included), {}, EPOCHS)
 
 
 def _full_block() -> tuple[Rules, State, bytes]:
