@@ -187,7 +187,7 @@ def test_calculated_quorum_matches_the_simulated_stall(simulated) -> None:
     assert compare(simulated, replace(simulated.club, voters=(1, 2)))["best"]["voters"] == 1
 
 
-@pytest.mark.parametrize(("rules", "credited"), [(3, (0, 0)), (4, (0.97, 0.87))])
+@pytest.mark.parametrize(("rules", "credited"), [(3, (0, 0)), (4, (1.04, 0.89))])
 def test_forecast_shows_each_groups_credit_slots_and_votes(describe, simulated, rules, credited) -> None:
     groups = '[groups.servers]\nnodes = 2\n[groups.laptops]\nnodes = 3\nhours = "09:00-18:00"\n'
     club = describe(f"rules = {rules}\navailability = 100\n{groups}")

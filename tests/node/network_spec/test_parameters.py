@@ -33,7 +33,9 @@ def test_every_parameter_is_declared_and_defaults_need_no_optional_field() -> No
 
 
 def test_simulations_default_to_the_rules_of_a_new_network() -> None:
-    assert {one.options["rules"] for one in SCENARIOS.values() if "rules" in one.options} == {DEFAULT_RULES}
+    rules = {name: one.options["rules"] for name, one in SCENARIOS.items() if "rules" in one.options}
+    assert rules.pop("club-hours") == 4  # it checks what those rules promise
+    assert set(rules.values()) == {DEFAULT_RULES}
     assert simulated("agree-steady", {"adoption_era": 2})["rules"] == 1
 
 

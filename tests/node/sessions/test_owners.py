@@ -45,7 +45,7 @@ def test_only_witnessed_work_makes_a_contributor() -> None:
     context, state = Mock(), Mock()
     context.presence.adverts.return_value = []
     context.calendar.epoch.return_value = state.checkpoint.final.hour = 9
-    state.checkpoint.configure_mock(roster=None, key_of={})
+    state.checkpoint.configure_mock(roster=None, key_of={}, rules=3)
     state.checkpoint.tally.sums = {
         node_id(1): Credit(0, 0, epochs=10, witnessed=1000),
         node_id(2): Credit(0, 10, epochs=10, witnessed=999),
