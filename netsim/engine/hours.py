@@ -12,8 +12,6 @@ from typing import Final
 
 from netsim.engine.fault_types import Hours
 from netsim.engine.world import EPOCH
-from node.sharing.policies.policy_hours import read_hours
-from node.text.value_parsers import time_zone, zone_rules
 
 MINUTE_MS: Final = 60_000
 DAY: Final = 24 * 60
@@ -23,6 +21,10 @@ ALWAYS: Final = "00:00-24:00"
 
 def read_week(hours: object, zone: str = "UTC") -> bytes:
     """Return the schedule of a week, with the zone's offset at the start of a simulation. Raise ValueError."""
+    # These need compiled packages, and the rest of the engine is compared on interpreters that have none.
+    from node.sharing.policies.policy_hours import read_hours
+    from node.text.value_parsers import time_zone, zone_rules
+
     try:
         windows = read_hours(hours)
     except ValueError as error:
