@@ -97,7 +97,7 @@ PREREQUISITES: Final = {
     "docs/reference/monitoring.md": Prerequisites(
         (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
     ),
-    "docs/reference/network.md": Prerequisites((("alice", INIT), ("bob", INIT), ("alice", CREATE))),
+    "docs/reference/network.md": Prerequisites((("alice", INIT), ("bob", INIT), ("alice", f"{CREATE} --rules 4"))),
     "docs/reference/proofs.md": Prerequisites((("", INIT), ("", RECORD))),
     "docs/reference/recording.md": Prerequisites((("", INIT),), display=True, sound=True),
     "docs/reference/recovery.md": Prerequisites(

@@ -115,7 +115,8 @@ def test_full_member_is_not_offered_every_further_copy_in_every_epoch():
     run(world, 1)
     sent = record_frames(world)
     run(world, 3)
-    assert 0 < sent[frames.ReplicaOffer] <= 3 * FAST.incoming_peer_max
+    probes = 3_600_000 // FAST.space_retry_ms
+    assert 0 < sent[frames.ReplicaOffer] <= 3 * (FAST.incoming_peer_max + probes) < 3 * len(chunks)
     world.step(full, "on_command", 0, KeepAtMost(FAST.quota_bytes))
     run(world, 2)
     assert copies(world, chunks) == {4}
