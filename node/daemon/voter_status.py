@@ -14,7 +14,7 @@ from consensus.calendar import Timeline
 from consensus.ids import NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.endorsement import Ballot
-from consensus.params import RULES_1, SMALL
+from consensus.params import RULES_1, RULES_4, SMALL
 from node.network_spec.calls import FinalityStatus
 
 ROLES: Final = ("voter", "admitted", "absent", "waiting", "member", "expelled")
@@ -45,6 +45,10 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
         "unconfirmed": 0,
     }
     coming = sorted((epoch, node) for node, epoch in coming_voters(spec.params, at).items())
+    if spec.rules_4_era and status["rules"] != RULES_1 and at.rules < RULES_4:
+        status["next_rules"] = RULES_4
+        if len(at.voters) < SMALL:  # from then on, such a network gains no voter by work
+            coming = [(epoch, node) for epoch, node in coming if epoch < spec.rules_4_era * spec.params.era_hours]
     status["coming"] = [{"node": node.hex(), "earliest": calendar.starts(epoch)} for epoch, node in coming]
     if (signatory := participant.signatory) is not None:
         me = signatory.own.node

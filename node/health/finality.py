@@ -77,6 +77,8 @@ def describe_finality(status: FinalityStatus, *, is_isolated: bool = False) -> I
             yield f"{format_count(status['joining'], 'admitted node is', 'admitted nodes are')} about to vote"
         elif status["voters"] == 1 and not is_isolated:
             yield _SINGLE
+    if "next_rules" in status and status["adoption"] is not None:
+        yield f"rules {status['next_rules']} apply from {format_time(status['adoption'])}"
     if status.get("coming"):
         yield describe_coming_voters(status)
     if status["missing"]:
@@ -99,7 +101,7 @@ def describe_coming_voters(status: FinalityStatus) -> str:
         return f"{news}: the founder can prevent that with {upgrade}"
     ids = " ".join(node[:ID_DIGITS] for node in nodes[:_NAMED])
     remedy = f"to prevent that, {_describe_quorum(status)} `lucid-node network admit --no-vote {ids}` before then"
-    if status["rules"] >= RULES_4:
+    if status.get("next_rules", status["rules"]) >= RULES_4:
         return f"{news}: {remedy}"
     return f"{news}: {remedy}. After {upgrade}, a small network gains no voter without a decision"
 
@@ -193,7 +195,7 @@ def _describe_missing(status: FinalityStatus) -> str:
         return (
             f"it resumes once {status['quorum']} of its {format_count(status['voters'], 'voter')} vote, and these do "
             f"not: {name_members(status, status['missing'])}. If they are off, ask their operators to start or "
-            "restore them"
+            "restore them. If they are on, this node may have missed an upgrade: run `lucid-node network update`"
         )
     name = name_members(status, [needed])
     if status["rules"] != RULES_1:

@@ -133,6 +133,7 @@ class FinalityStatus(TypedDict):
     coming: NotRequired[
         Annotated[list[ComingVoter], "The members that may become voters by their work, soonest first."]
     ]
+    next_rules: NotRequired[Annotated[int, "Present while an adoption of rules 4 or later is still ahead."]]
     restore: NotRequired[RestoreStatus]
     own_problem: NotRequired[OwnProblem]
     no_blocks_since: NotRequired[Annotated[Time, "The time of this node's newest block, if over two epochs ago."]]

@@ -103,6 +103,8 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
             "Members and auditors need a release later than 0.4.0. "
             "For 0.4.0, create the network with --copies 3 --lease none."
         )
+    if args.rules == parameters.DEFAULT_RULES:
+        console.say("Under these rules, part-time machines earn no credit. If no member runs 0.7.0, add --rules 4.")
     if has_joined:
         console.say("Start this node with `lucid-node run`, then invite others with `lucid-node network invite`.")
     else:

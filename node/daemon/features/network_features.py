@@ -14,9 +14,11 @@ from node.daemon.context import DaemonContext
 from node.daemon.onion_api import OnionRotator
 from node.daemon.storage_policy import storage_policy
 from node.daemon.voter_api import VoterApi
+from node.daemon.voter_status import finality_status
 from node.exits import CommandError, reason
 from node.files.failures import load_failures, reporting_failure
 from node.health.departure import departure_waits
+from node.health.finality import is_waiting
 from node.home.peer_names import PeerNames
 from node.home.settings_file import SettingsFollower
 from node.joining.revisions import check_storage
@@ -37,7 +39,7 @@ from node.network_spec.network_file import NetworkTerms, combine, newer, open_te
 from node.network_spec.stage_revisions import check_keeps_stages
 from node.overlay.replica_protocol.host_messages import StoragePolicy
 from node.overlay.replicas.always_on import always_on_members
-from node.runtime.calendar_waits import wait_period
+from node.runtime.calendar_waits import Countdown
 from node.runtime.nursery import bare_nursery
 from node.sessions.replicas.leave_api import LeaveApi
 from node.sessions.storage.replica_disk import DISK_FAILURE, MOVE_FAILURE
@@ -202,7 +204,21 @@ class RevisionFeature:
             await trio.sleep(FILE_CHECK_DELAY_S)
             if peers := [*self._context.peer.connected]:
                 await self._ask([secrets.choice(peers)])
-                await wait_period(FILE_CHECK_INTERVAL_S)
+                await self._wait_for_next_check()
+
+    async def _wait_for_next_check(self) -> None:
+        """Wait for the interval, or until finality begins to wait, as it does on a node that has missed an upgrade."""
+        interval = Countdown(FILE_CHECK_INTERVAL_S)
+        is_stalled = self._is_finality_waiting()
+        while left_s := interval.left_s():
+            await trio.sleep(min(left_s, FILE_CHECK_DELAY_S))
+            was_stalled, is_stalled = is_stalled, self._is_finality_waiting()
+            if is_stalled and not was_stalled:
+                return
+
+    def _is_finality_waiting(self) -> bool:
+        chain = self._context.chain
+        return chain is not None and is_waiting(finality_status(chain.participant, self._context.calendar))
 
     async def _report(self, request: Request[NewerNetworkArguments]) -> NewerNetworkResult:
         answers = 0

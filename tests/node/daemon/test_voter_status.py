@@ -376,3 +376,14 @@ def test_voter_that_lost_its_source_is_named_as_stuck_until_its_operator_resumes
     assert finality(club, 0)["restore"]["reason"] == "confirmations"
     assert club.is_finalising(0, 1)
     assert codes(finality(club, 0)) == []
+
+
+def test_pending_upgrade_is_shown_and_ends_the_warning_of_a_later_vote() -> None:
+    params = replace(DEVNET, voter_hours=24)
+    club = Club(1, params, Work(0, 0, 1_000), rules_2_era=0, rules_3_era=0, rules_4_era=7, guests=2)
+    club.epochs(12)
+    status = finality(club, 0)
+    assert (status["coming"], status["next_rules"]) == ([], 4)
+    assert [*describe_finality(status)][-1].startswith("rules 4 apply from ")
+    club.epochs(20)
+    assert (club.voters(), "next_rules" in finality(club, 0)) == ({0}, False)
