@@ -21,7 +21,7 @@ from netsim.engine.replay import Recipe
 from node.overlay import machine
 from node.overlay.feeds.logs import Announce, Out
 
-RECORD_KINDS: Final = {
+_KIND_NAMES: Final = {
     Topic.BLOCKS: "block",
     Topic.VOTES: "vote",
     Topic.REPORTS: "report",
@@ -29,6 +29,24 @@ RECORD_KINDS: Final = {
     Topic.POOLS: "pool",
     Topic.ENDORSEMENTS: "endorsement",
 }
+
+
+class _Kind(str):
+    """The name of a kind of record. A comparison with a misspelt name would silently turn an attack off."""
+
+    __slots__ = ()
+    __hash__ = str.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, str) and str(other) not in _KIND_NAMES.values():
+            raise ValueError(f"no record has the kind {other!r}: write one of {', '.join(_KIND_NAMES.values())}")
+        return str(self) == str(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+
+RECORD_KINDS: Final = {topic: _Kind(name) for topic, name in _KIND_NAMES.items()}
 HELD: Final = "held back"
 HONEST: Final = Adversary()
 

@@ -193,6 +193,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
             f"{adversary['name']} on node(s) {adversary['nodes']}: {100 * adversary['share_blocks']:.1f} % of the "
             f"blocks for {100 * adversary['share_storage']:.1f} % of the storage"
         )
+        lines.append("an honest node's share also differs from its storage: a subclass that overrides nothing shows it")
     if numbers["expelled"]:
         lines.append(f"expelled: nodes {', '.join(map(str, numbers['expelled']))}")
     return lines

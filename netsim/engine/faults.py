@@ -435,6 +435,8 @@ def _end(fault: Fault) -> int:
 
 
 def _name(fault: Fault) -> str:
+    if isinstance(fault, Hours) and not fault.at:
+        return "[[faults.hours]]"
     return f"{type(fault).__name__} at {fault.at} ms"
 
 

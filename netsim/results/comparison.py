@@ -103,6 +103,9 @@ def set_differently(a: Mapping[str, Any], b: Mapping[str, Any], names: Iterable[
 
 def _differences(a: Mapping[str, Any], b: Mapping[str, Any]) -> list[str]:
     wrong = [*set_differently(a, b, SETTINGS), *faults_differ(a, b)]
+    mine, other = ((run.get("adversary") or {}).get("name", "none") for run in (a, b))
+    if mine != other:
+        wrong.append(f"adversary: {mine} and {other}")
     if a["virtual_s"] != b["virtual_s"]:
         wrong.append(f"virtual seconds: {a['virtual_s']:g} and {b['virtual_s']:g}")
     wrong += [f"{name} was interrupted" for name, run in (("A", a), ("B", b)) if run.get("partial")]

@@ -52,6 +52,14 @@ def test_adversary_that_overrides_nothing_changes_nothing_and_proves_nothing(run
     assert "no dishonest decisions of Mine" in numbers["broken"]["sentence"]
 
 
+@pytest.mark.parametrize("test", ['== "blocks"', '!= "blocks"', 'in ("votes", "block")'])
+def test_misspelt_kind_is_reported(test, tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("fork.py").write_text(f"{HEAD}def accepts(self, record, sender, view): return record.kind {test}")
+    assert main([*RUN, "--behaviour=fork.py"]) == 2
+    assert "no record has the kind" in capsys.readouterr().err
+
+
 def test_equivocation_gets_it_expelled(run) -> None:
     code, numbers = run(HEAD + "def equivocates(self, record, view): return True")
     assert (code, numbers["expelled"]) == (0, [3])

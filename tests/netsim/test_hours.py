@@ -109,10 +109,20 @@ def test_bound_with_hours_still_notices_a_gain(monkeypatch) -> None:
     assert made.violations()
 
 
-def test_office_of_the_manual_shows_what_rules_3_credit(tmp_path, capsys) -> None:
-    (tmp_path / "office.toml").write_text(
-        re.findall(r"```toml\n(.*?)```", MANUAL.partition("# Give nodes their hours\n")[2], re.S)[0]
-    )
+OFFICE = re.findall(r"```toml\n(.*?)```", MANUAL.partition("# Give nodes their hours\n")[2], re.S)[0]
+
+
+@pytest.mark.long
+def test_office_of_the_manual_shows_each_nodes_credit(tmp_path, capsys) -> None:
+    (tmp_path / "office.toml").write_text(OFFICE)
+    assert main(["run", str(tmp_path / "office.toml"), "--json"]) == 0
+    rows = json.loads(capsys.readouterr().out)["credit"]
+    assert [row["share_credit"] for row in rows] == pytest.approx([row["share_work"] for row in rows], rel=0.2)
+    assert len(rows) == 5
+
+
+def test_office_hours_show_what_rules_3_credit(tmp_path, capsys) -> None:
+    (tmp_path / "office.toml").write_text(f'base = "poot-baseline"\nnodes = 5\n{OFFICE[OFFICE.index("[[") :]}')
     assert main(["run", str(tmp_path / "office.toml"), "--minutes=4320", "--json"]) == 0
     numbers = json.loads(capsys.readouterr().out)
     assert numbers["affected"]["events"]["slots with a node outside its hours"] > 1_000
