@@ -16,6 +16,7 @@ class WaylandScreen(Compositor):
     def __init__(self, path: str, part: CaptureTarget, zones: Zones = ()) -> None:
         super().__init__(path, part)
         self._zones = zones
+        self._place_at_request = self._logical.get(self._output)
         self._taken = self._take()
 
     def grab(self, area: Area, *, whole: bool) -> Picture:  # noqa: ARG002 - the compositor reports every change
@@ -35,9 +36,14 @@ class WaylandScreen(Compositor):
         return False
 
     def _take(self) -> Pixels:
-        """Copy the delivered frame with its zones covered, and request the next."""
-        pixels = _upright_copy(self.frame())
-        paint(pixels, locate_zones(self._zones, self._logical.get(self._output), Rect(0, 0, *pixels.shape[1::-1])))
+        """Copy the delivered frame with its zones covered, and request the next.
+
+        If the monitor's mode or position has changed since the request, the frame may show either, so both are covered.
+        """
+        pixels, place = _upright_copy(self.frame()), self._logical.get(self._output)
+        for logical in {self._place_at_request, place}:
+            paint(pixels, locate_zones(self._zones, logical, Rect(0, 0, *pixels.shape[1::-1])))
+        self._place_at_request = place
         self.request_frame()
         return pixels
 

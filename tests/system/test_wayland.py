@@ -3,6 +3,8 @@
 import json
 import os
 import shutil
+import tempfile
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,8 +12,10 @@ import trio
 
 from node.sessions.recording.recorder import DesktopOptions
 from pipeline.sources.capture import CaptureView, resolve, screen_size
+from pipeline.sources.wayland_screen import WaylandScreen
 from pipeline.sources.x11.display import NoDisplayError
 from pipeline.sources.x11.redaction import RedactionRules
+from pipeline.sources.x11.viewport import CaptureTarget
 from pipeline.stream import Stream
 from tests.system.screens import CapturedStream, capture_during, decoded, near, pixel, recording
 from tests.system.sway import BLUE, OUTPUT, RED, session
@@ -27,6 +31,22 @@ async def unobserved_sources(display: str, extent: str) -> set[str]:
         await trail.until(lambda: any(b'"source"' in fragment.data for fragment in trail.fragments))
     lines = map(json.loads, b"".join(fragment.data for fragment in trail.fragments).splitlines())
     return {line["source"] for line in lines if "source" in line and line["reason"].endswith(extent)}
+
+
+async def test_zone_covers_a_frame_from_before_a_change_of_mode(monkeypatch: pytest.MonkeyPatch) -> None:
+    with tempfile.TemporaryDirectory(prefix="lucid-wayland-", dir="/tmp") as name:
+        async with session(folder := Path(name)):
+            monkeypatch.setenv("XDG_RUNTIME_DIR", name)
+            path, mode = str(next(folder.glob("wayland-?"))), f"output {OUTPUT} mode --custom 801x601"
+            with closing(WaylandScreen(path, CaptureTarget(), ((100, 200, 64, 64),))) as screen:
+                area = screen.area()
+                covered = screen.grab(area, whole=True).pixels[230, 130].tolist()
+                (folder / "go").touch()
+                await awaited("new frame", screen.changed)
+                await trio.run_process(["swaymsg", "-q", "--socket", next(folder.glob("sway-ipc*")), "--", mode])
+                await awaited("new mode", lambda: screen.changed() and screen._logical[screen._output].size[0] == 801)
+                pixels = screen._take()
+    assert (pixels.shape[:2], pixels[230, 130].tolist()) == ((720, 1280), covered)
 
 
 async def test_wayland_session_is_recorded_via_its_x_display_name(
