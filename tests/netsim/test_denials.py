@@ -22,12 +22,11 @@ class WatchedEconomy(Economy):
         self.watches, self.ever_named, self.stated = defaultdict(DenialWatch), defaultdict(set), {}
         self.run(self.slots)
 
-    def _reported(self, rng, node, truth, drawn, shares):
-        ask = super()._reported
-        stated = {witness.node: next(iter(ask(rng, node, truth, [witness], shares)), None) for witness in drawn}
+    def _reported(self, rng, node, truth, drawn, shares, watching):
+        reported = super()._reported(rng, node, truth, drawn, shares, watching)
         if self.operators[node.operator].strategy is HONEST:
-            self.stated[node.node] = stated
-        return [work for work in stated.values() if work]
+            self.stated[node.node] = {witness.node: reported.get(position) for position, witness in enumerate(drawn)}
+        return reported
 
     def _witness(self, epoch):
         proven = {node: report.work for (reported, node), report in self.included.items() if reported == epoch - 1}

@@ -106,6 +106,9 @@ def test_the_advice_for_an_unwritable_drop_takes_access_from_nobody(drop, monkey
 
 
 def test_unusable_places_and_limits_name_their_cause(ann, office):
-    assert "mount smb://files/drop" in ann("archive", "add", office.key, "--to", "smb://files/drop", code=2)["error"]
+    assert (
+        "not speak smb: mount the share"
+        in ann("archive", "add", office.key, "--to", "smb://files/drop", code=2)["error"]
+    )
     with pytest.raises(SystemExit, match="2"):
         ann("archive", "add", office.key, "--to", "drop", "--limit", "9" * 5000)
