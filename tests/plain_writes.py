@@ -13,6 +13,7 @@ EXCUSED = {
     "its module syncs the result, in an order or in batches of its own": (
         "node/admin_log/writer.py:_append_line",
         "node/alerts/channels.py:send",
+        "node/appliance/cloud_init.py:seed_partition",
         "node/appliance/cloud_init.py:write_seed",
         "node/appliance/installed_versions.py:point",
         "node/backup/restores/restore.py:_write_small_file",

@@ -9,16 +9,15 @@ The script ends when the node runs. If anything stops it, such as an unplugged c
 after a reboot. The seed's only secret is the hashed Wi-Fi passphrase, which gives access to that Wi-Fi network alone.
 
 Source: cloud-init's NoCloud data source and its modules; netplan's reference; IEEE 802.11i, annex H.4 (passphrase to
-key); the MBR partition table, 16 bytes for each of four partitions; mtools(1), `IMAGE@@OFFSET`.
+key).
 """
 
 import json
 import re
 import shutil
-import subprocess
 import tempfile
 from base64 import b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import pbkdf2_hmac, sha256
@@ -26,18 +25,15 @@ from pathlib import Path
 from typing import Final
 
 from node.appliance import firstboot
+from node.appliance.boot_partition import BootPartition, boot_offset
 from node.exits import UnavailableError, UsageError, reason
-from node.text.console import shell_word
 from pipeline import durable
-from pipeline.system_packages import install_command
 
 SSID_BYTES_MAX: Final = 32
 PASSPHRASE: Final = range(8, 64)
-SECTOR: Final = 512
-_TABLE: Final = 446
-_FAT: Final = {0x01, 0x04, 0x06, 0x0B, 0x0C, 0x0E, 0xEF}
-"""The partition types that hold a FAT file system."""
-_PACKED: Final = {b"\xfd7zXZ": "xz -d", b"\x1f\x8b": "gunzip", b"PK\x03\x04": "unzip", b"\x28\xb5\x2f\xfd": "unzstd"}
+_COMMAND_LINES: Final = ("cmdline.txt", "current/cmdline.txt")
+_PINNED_ID: Final = re.compile(rb"(\bds=nocloud\S*?);(?:i|instance-id)=[^;\s'\"]*")
+"""Raspberry Pi Imager's customisation puts this on the kernel's command line, where it overrides the seed's ID."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,14 +109,12 @@ class Seed:
 def write_seed(seed: Seed, package: Path, target: Path) -> None:
     """Write a seed to a directory or a card image. The package comes first, because the rest is useless without it."""
     files, name = seed.files(), seed.package
+    if target.name.lower().endswith((".img", ".img.xz")) and not target.exists():
+        raise UsageError(f"there is no image {target}: to create it, add --base UBUNTU.img.xz --sha256 HEX")
     try:
         if target.is_file():
-            with tempfile.TemporaryDirectory(prefix="seed-") as folder:
-                staging = Path(folder)
-                (staging / name).symlink_to(package.resolve())
-                for other_name, text in files.items():
-                    (staging / other_name).write_text(text, encoding="utf-8")
-                copy_into(target, [staging / name, *(staging / file for file in files)])
+            seed_partition(seed, package, BootPartition(target, boot_offset(target), str(target)))
+            durable.sync(target)
             return
         target.mkdir(exist_ok=True)
         durable.sync_name(target)
@@ -129,41 +123,34 @@ def write_seed(seed: Seed, package: Path, target: Path) -> None:
         durable.sync(target / name)
         for other_name, text in files.items():
             durable.replace(target / other_name, text.encode(), 0o644)
+        for file in filter(Path.is_file, (target / each for each in _COMMAND_LINES)):
+            if (unpinned := _unpin(file.read_bytes())) is not None:
+                durable.replace(file, unpinned, 0o644)
     except OSError as error:
         raise UnavailableError(f"{error.filename or target} cannot be written: {reason(error)}") from error
 
 
-def boot_offset(image: Path) -> int:
-    """Return the byte offset of the first FAT partition; 0 if the image is itself one. Raises UsageError or OSError."""
-    with image.open("rb") as file:
-        head = file.read(SECTOR)
-    for magic, unpack in _PACKED.items():
-        if head.startswith(magic):
-            raise UsageError(f"{image} is compressed: unpack it first with `{unpack} {shell_word(image)}`")
-    if len(head) < SECTOR or head[510:] != b"\x55\xaa":
-        raise UsageError(f"{image} is not a disk image: give the .img file that you would write to a card")
-    if head[54:57] == b"FAT" or head[82:85] == b"FAT":
-        return 0
-    for at in range(_TABLE, _TABLE + 64, 16):
-        if head[at + 4] in _FAT:
-            return int.from_bytes(head[at + 8 : at + 12], "little") * SECTOR
-    raise UsageError(f"{image} has no boot partition for cloud-init's files: use Ubuntu Server for Raspberry Pi")
+def seed_partition(seed: Seed, package: Path, partition: BootPartition) -> None:
+    """Write a seed into a card image, and read it back. Raises CommandError or OSError."""
+    with tempfile.TemporaryDirectory(prefix="seed-") as folder:
+        staging = Path(folder)
+        (staging / seed.package).symlink_to(package.resolve())
+        for name, text in seed.files().items():
+            (staging / name).write_text(text, encoding="utf-8")
+        files = [staging / name for name in (seed.package, *seed.files())]
+        partition.check_room(files)
+        for file in files:
+            partition.write(file, file.name)
+        for name in partition.names().intersection(_COMMAND_LINES):
+            if (unpinned := _unpin(partition.read(name))) is not None:
+                (staging / "unpinned").write_bytes(unpinned)
+                partition.write(staging / "unpinned", name)
 
 
-def copy_into(image: Path, files: Sequence[Path]) -> None:
-    """Copy files into the boot partition, replacing any of the same name, without mounting it.
-
-    Raises UsageError, UnavailableError or OSError.
-    """
-    partition = f"{image}@@{boot_offset(image)}"
-    if shutil.which("mcopy") is None:
-        raise UnavailableError(f"mtools is required to write into disk images: {install_command('mtools')}")
-    done = subprocess.run(
-        ["mcopy", "-o", "-i", partition, *map(str, files), "::/"], capture_output=True, text=True, check=False
-    )
-    if done.returncode:
-        raise UnavailableError(f"cannot write to {image}: {' '.join(done.stderr.split())}")
-    durable.sync(image)
+def _unpin(command_line: bytes) -> bytes | None:
+    """Return a kernel's command line without its instance ID, or None if it has none."""
+    unpinned, count = _PINNED_ID.subn(rb"\1", command_line)
+    return unpinned if count else None
 
 
 def derive_wifi_key(wifi: str, passphrase: str) -> str:

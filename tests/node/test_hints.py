@@ -65,7 +65,7 @@ PLAIN_VALUES: Final = {
     "Lucid's own words": {
         "finding.code",
         *("version('lucid-node')", "NAME.removesuffix('.service')", "self.prog", "mode.name.lower()", "right", "verb"),
-        *("cloud_init: unpack", "share_terminal: line", "keys: command", "signing: group"),
+        *("boot_partition: unpack", "share_terminal: line", "keys: command", "signing: group"),
     },
     "addresses and codes without special characters": {
         *("_tron(account)", "left['router']", "one['address']", "pool['code']", "results['next']", "onion: address"),

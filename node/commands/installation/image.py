@@ -9,9 +9,11 @@ from pathlib import Path
 from typing import Final
 
 import consensus
+from node.appliance.card_image import build_image
 from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, derive_wifi_key, write_seed
 from node.appliance.firstboot import FirstDevice
 from node.appliance.oci import image
+from node.commands.backups.output import progress_reporter
 from node.commands.options import CommandParser, not_logged
 from node.exits import DONE, UsageError
 from node.files.input_files import read_input
@@ -34,6 +36,7 @@ _KEY: Final = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]+ [A-Za-z0-9+/]+=*( .*)?")
 
 def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Write the files that set up a node on a Raspberry Pi's first boot."""
+    sha256 = _base_hash(args)
     device = _first_device(args)
     network = _network(args.network, is_needed=device is None)
     about = debian.control_fields(args.package)
@@ -62,8 +65,15 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
         device=device,
     )
     target = Path(args.place)
-    write_seed(made, Path(args.package), target)
-    console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {target}: version {about['Version']}.")
+    if args.base is None:
+        write_seed(made, Path(args.package), target)
+        console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {target}: version {about['Version']}.")
+    else:
+        build_image(Path(args.base), sha256, made, Path(args.package), target, progress_reporter(console, "Unpacking"))
+        console.say(f"Wrote the image {target}, {size(target.stat().st_size)}: version {about['Version']}.")
+        console.say(
+            "Write it to a card with Raspberry Pi Imager, under Use custom. One image serves any number of cards."
+        )
     if f"+py{UBUNTU_PYTHON}" not in about["Version"] or about["Architecture"] != "arm64":
         console.warn(
             f"this package ({about['Architecture']}, {about['Version']}) does not match Ubuntu Server 24.04 on a "
@@ -104,6 +114,19 @@ def oci(args: argparse.Namespace, _home: Home, console: Console) -> int:
     console.say(f"Wrote {args.out}, {size(Path(args.out).stat().st_size)}: {digest}")
     console.result({"out": args.out, "digest": digest, "architectures": sorted(by_arch)})
     return DONE
+
+
+def _base_hash(args: argparse.Namespace) -> str:
+    """Return the SHA-256 that the base image must have. A whole line of SHA256SUMS may have been pasted."""
+    if (args.base is None) != (args.sha256 is None):
+        raise UsageError("--base and --sha256 must be used together: they name the downloaded image and its checksum")
+    if args.base is None:
+        return ""
+    if not args.place.lower().endswith(".img"):
+        raise UsageError(f"{args.place} would be an unpacked card image: give it a name that ends in .img")
+    if (match := re.fullmatch(r"(?:sha256:)?([0-9a-f]{64})(?:\s.*)?", line(args.sha256).lower())) is None:
+        raise UsageError(f"{args.sha256!r} is not a SHA-256: copy the 64 digits from the publisher's SHA256SUMS")
+    return match[1]
 
 
 def _first_device(args: argparse.Namespace) -> FirstDevice | None:
@@ -181,12 +204,23 @@ def define_image(parser: CommandParser) -> None:
 def _define_seed(parser: CommandParser) -> None:
     parser.describe(
         not_logged(seed),
-        "The card must already contain Ubuntu Server.",
-        examples=["lucid-node image seed /media/system-boot --network club.network --package lucid-node_arm64.deb"],
+        "With --base, it creates an image that you can write to a card. Otherwise the card must already contain Ubuntu "
+        "Server. It needs no root and downloads nothing.",
+        examples=[
+            "lucid-node image seed /media/system-boot --network club.network --package lucid-node_arm64.deb",
+            "lucid-node image seed pi.img --base ubuntu.img.xz --sha256 HEX --access laptop --package lucid.deb",
+        ],
     )
     parser.add_argument(
-        "place", metavar="FILE", help="the card's mounted boot partition, a card image, or a new directory"
+        "place",
+        metavar="FILE",
+        help="the card's mounted boot partition, a card image, or a new directory; with --base, a new .img file",
     )
+    parser.add_argument(
+        "--base", metavar="FILE", help="Ubuntu Server for Raspberry Pi, as a downloaded .img.xz or .img"
+    )
+    parser.add_argument("--sha256", metavar="HEX", help="with --base: that file's checksum, from its publisher")
+    parser.keep_abbreviations("--ssh-key")
     parser.add_argument("--network", metavar="FILE", help="the file of the network to join; optional with --access")
     parser.add_argument(
         "--access",
