@@ -19,7 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from node.alerts.overflow import runtime_name
+from node.appliance.tor_account import ENTRANCES
 from node.exits import UsageError
+from node.home.data_directory import TOR_ENTRANCES_VARIABLE
 from node.home.mounts import REMOVABLE_MEDIA
 
 NAME: Final = "lucid-node.service"
@@ -88,6 +90,8 @@ class Service:
     """Whether the node may run without a network."""
     awaited: tuple[Path, ...] = ()
     """The directories in `writes` whose disks the start waits for."""
+    tor_group: str = ""
+    """The group of a tor that connects to the node from another account."""
 
 
 def quote_value(text: str) -> str:
@@ -137,6 +141,7 @@ def unit(service: Service) -> str:
             "KillMode=mixed",
             "TimeoutStopSec=15",
             *alert_memory(service),
+            *_entrances(service),
             "",
             *_files(service),
             "",
@@ -160,21 +165,34 @@ def alert_memory(service: Service) -> list[str]:
     ]
 
 
+def _entrances(service: Service) -> list[str]:
+    """Return the lines that create the directory in which the system's tor finds the node's sockets."""
+    if not service.tor_group:
+        return []
+    owner = f"--owner={quote_value(service.user)} --group={quote_value(service.tor_group)}"
+    return [
+        "# Only tor's group can enter this directory, and the sockets in it inherit that group.",
+        f"ExecStartPre=+:/usr/bin/install --directory --mode=2710 {owner} {ENTRANCES}",
+        f'ReadWritePaths="-{ENTRANCES}"',
+        f"Environment={TOR_ENTRANCES_VARIABLE}={ENTRANCES}",
+    ]
+
+
 def _mounts(service: Service) -> list[str]:
     """Return the lines that delay the start until the disks are mounted, so that no empty mount point is used."""
     required = dict.fromkeys([service.home, *service.parts, *service.needs])
     lines = [f"RequiresMountsFor={quote_value(str(path))}" for path in required]
     mounts = [point for path in (*service.awaited, *service.reads) for point in (path, *path.parents)]
-    if optional := " ".join(dict.fromkeys(name for point in mounts if (name := _mount_unit(point)))):
+    if optional := " ".join(dict.fromkeys(name for point in mounts if (name := unit_name(point, "mount")))):
         # This is what WantsMountsFor= does from systemd 256 on. Units that do not exist are ignored.
         lines += ["# The node also runs without these disks.", f"Wants={optional}", f"After={optional}"]
     return lines
 
 
-def _mount_unit(path: Path) -> str:
-    """Return the name of a path's mount unit (see systemd.unit(5)); empty for / and overlong names."""
+def unit_name(path: Path, kind: str) -> str:
+    """Return the name of a path's mount or device unit (see systemd.unit(5)); empty for / and overlong names."""
     escaped = re.sub(rb"^\.|[^A-Za-z0-9:_./]", lambda match: rb"\x%02x" % match[0][0], os.fsencode(path).strip(b"/"))
-    name = f"{escaped.decode().replace('/', '-')}.mount"
+    name = f"{escaped.decode().replace('/', '-')}.{kind}"
     return name if escaped and len(name) <= _UNIT_NAME_MAX else ""
 
 

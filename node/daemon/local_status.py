@@ -60,8 +60,8 @@ def count_failures(parts: TaskSupervisor, servers: Iterable[ConnectionServer]) -
     return {**parts.failures, **({"requests": requests} if requests else {})}
 
 
-def tor_summary(tor: Tor | None) -> TorSummary | None:
-    """Return the state of the daemon's tor, or None if it has none."""
+def tor_summary(tor: Tor | None, *, is_reachable: bool | None = None) -> TorSummary | None:
+    """Return the state of the daemon's tor, or None if it has none. A standalone node accepts no members' dials."""
     if tor is None:
         return None
     now = tor.status()
@@ -72,4 +72,5 @@ def tor_summary(tor: Tor | None) -> TorSummary | None:
         "version": now.version,
         "onions": len(now.onions),
         "unrecommended": now.is_unrecommended,
+        "reachable": is_reachable,
     }

@@ -329,6 +329,7 @@ class _RestartLoop:
         except MalformedError:  # nothing but the store's rows has been decoded
             self._repair.suspect_row()
             raise
+        daemon.is_reachable = carried.is_reachable
         self._register_calls(daemon)
         self._repair.blocks = None if daemon.chain is None else daemon.chain.participant.stored_blocks
         for peer in self._refused:

@@ -71,6 +71,7 @@ class DaemonView(Protocol):
     host: Host
     peer: Peer
     swarm: Swarm
+    is_reachable: Callable[[], bool]
     presence: Presence
     inspection: InspectionFeature
     traffic: TrafficMeter
@@ -147,7 +148,7 @@ class StatusApi:
             "transactions_waiting": 0 if daemon.chain is None else len(daemon.chain.mempool),
             "rpc": local_status.service_addresses(daemon.rpc),
             "web": local_status.service_addresses(daemon.web),
-            "tor": local_status.tor_summary(daemon.tor),
+            "tor": local_status.tor_summary(daemon.tor, is_reachable=daemon.is_reachable()),
             "peers": [node.hex() for node in daemon.peer.connected],
             "dial_errors": daemon.inspection.dial_errors(),
             "activity": daemon.inspection.activity(),

@@ -6,7 +6,7 @@ Source: docs/internals/protocol.md §7.
 from collections.abc import Mapping
 from typing import Final
 
-from consensus.blocks.checkpoint import Checkpoint, active_voters
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, active_voters
 from consensus.blocks.finality import votes_needed
 from consensus.blocks.membership import candidates, coming_voters
 from consensus.blocks.state import State
@@ -44,11 +44,9 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
         "is_voter": False,
         "unconfirmed": 0,
     }
-    coming = sorted((epoch, node) for node, epoch in coming_voters(spec.params, at).items())
-    if spec.rules_4_era and status["rules"] != RULES_1 and at.rules < RULES_4:
+    if spec.rules_4_era and not is_old and at.rules < RULES_4:
         status["next_rules"] = RULES_4
-        if len(at.voters) < SMALL:  # from then on, such a network gains no voter by work
-            coming = [(epoch, node) for epoch, node in coming if epoch < spec.rules_4_era * spec.params.era_hours]
+    coming = _coming_voters(spec, at)
     status["coming"] = [{"node": node.hex(), "earliest": calendar.starts(epoch)} for epoch, node in coming]
     if (signatory := participant.signatory) is not None:
         me = signatory.own.node
@@ -58,6 +56,14 @@ def finality_status(participant: ConsensusParticipant, calendar: Timeline) -> Fi
             status["unconfirmed"] = wait.needed
             status["restore"] = {"reason": wait.reason.value, "nodes": [node.hex() for node in wait.nodes]}
     return status
+
+
+def _coming_voters(spec: ConsensusConfig, at: Checkpoint) -> list[tuple[int, NodeId]]:
+    """Return the members that may become voters by their work, each after its earliest epoch, soonest first."""
+    coming = sorted((epoch, node) for node, epoch in coming_voters(spec.params, at).items())
+    if spec.rules_4_era and len(at.voters) < SMALL:  # from then on, such a network gains no voter by work
+        return [(epoch, node) for epoch, node in coming if epoch < spec.rules_4_era * spec.params.era_hours]
+    return coming
 
 
 def _silent_voters(state: State) -> list[NodeId]:

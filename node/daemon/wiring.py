@@ -13,6 +13,7 @@ The daemon stops within seconds with all data durable. Work interrupted by a cra
 Source: docs/internals/architecture.md.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 import trio
@@ -87,6 +88,8 @@ class Daemon(DaemonContext):
         """The JSON-RPC server, if it is enabled."""
         self.web: WebProcess | None = None
         """The web UI, if it is enabled."""
+        self.is_reachable: Callable[[], bool] = lambda: False
+        """Returns whether a connection has arrived through tor."""
         self._replica_feature = ReplicaFeature(self)
         self._features: list[DaemonFeature] = [self._replica_feature, PeerFeature(self), ContactsFeature(self)]
         self._features.append(ReplicaDiskFeature(self))

@@ -73,6 +73,7 @@ class TorSummary(TypedDict):
     version: str
     onions: Annotated[int, "Published onion services."]
     unrecommended: NotRequired[Annotated[bool, "Whether the Tor network no longer recommends this version."]]
+    reachable: NotRequired[Annotated[bool | None, "Whether a dial has arrived through Tor; null without a network."]]
 
 
 class ReplicaCounts(TypedDict):

@@ -41,6 +41,8 @@ def _parse_since(data: bytes) -> int:
 
 KEYS_SINCE: Final = StateFile("since", _parse_since, OnDamage.REBUILD, "the node may wait longer to vote after a move")
 
+TOR_ENTRANCES_VARIABLE: Final = "LUCID_TOR_ENTRANCES"
+
 
 class _HomePath:
     """A descriptor for a path relative to the data directory."""
@@ -613,6 +615,11 @@ def exhibit_version_variable() -> str:
 def is_supervised() -> bool:
     """Return whether a container or the owner's own unit says that it starts the node at boot (LUCID_SUPERVISED)."""
     return os.environ.get("LUCID_SUPERVISED") == "1"
+
+
+def tor_entrances() -> str:
+    """Return the directory in which the service offers its sockets to the system's tor, or an empty string."""
+    return os.environ.get(TOR_ENTRANCES_VARIABLE, "")
 
 
 def pipewire_socket() -> str:

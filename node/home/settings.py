@@ -509,7 +509,8 @@ class Config:
         "",
         'Your onion address and port, such as "ADDRESS.onion:4001". Required in external mode. Your torrc must '
         "forward it to network.listen, with `HiddenServicePort 4001 127.0.0.1:PORT` or `HiddenServicePort 4001 "
-        "unix:HOME/onion.socket`.",
+        "unix:HOME/onion.socket`. A tor of another account cannot open that socket: give it the port, or under the "
+        "service `unix:/run/lucid-node-tor/4001.socket`.",
         TextFormat(rf"|[a-z2-7]{{56}}\.onion:{_PORT}", "ADDRESS.onion:PORT"),
     )
     tor_rotate_days: int = _setting(

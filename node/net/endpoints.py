@@ -125,6 +125,15 @@ async def _connect(endpoint: Endpoint) -> trio.SocketStream:
     return trio.SocketStream(connection)
 
 
+async def is_listening(endpoint: Endpoint) -> bool:
+    """Return whether a local endpoint accepts connections."""
+    try:
+        async with await connect(endpoint):
+            return True
+    except (OSError, BadEndpointError):
+        return False
+
+
 def acknowledge_now(stream: trio.abc.Stream) -> None:
     """Acknowledge what a TCP stream has received. The setting does not last, so call this after every read.
 

@@ -144,8 +144,13 @@ ConsensusParams {{parameters}} {_PERIOD}
 """
 _CLIENT: Final = """\
 ClientOnly 1
-SocksPort unix:"{folder}/socks" IsolateSOCKSAuth ExtendedErrors OnionTrafficOnly
+SocksPort unix:"{folder}/socks" IsolateSOCKSAuth ExtendedErrors OnionTrafficOnly{sharing}
 """
+_SHARED: Final = """ GroupWritable
+ControlSocketsGroupWritable 1
+CookieAuthFileGroupReadable 1
+DataDirectoryGroupReadable 1"""
+"""Ends the SocksPort line of a client of another account, and opens its sockets to the group as Debian's tor does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,6 +213,7 @@ class TorNode:
         self.control = folder / "control"
         self.socks = folder / "socks"
         self.fingerprint = ""
+        self.user: int | None = None
         self.process: Child | None = None
 
     @property
@@ -247,12 +253,19 @@ class TorNetwork:
         where = f"orport={OR_PORT} no-v2 v3ident={self._identity} {a.address}:{DIR_PORT} {a.fingerprint}"
         return f"{_NETWORK}{self._profile.torrc}DirAuthority {a.name} {where}\n"
 
-    async def client(self, number: int) -> TorNode:
-        """Return client `number` (0 to 99), starting and bootstrapping it on first use."""
+    async def client(self, number: int, user: int | None = None) -> TorNode:
+        """Return client `number` (0 to 99), starting and bootstrapping it on first use.
+
+        With a `user` ID, which requires root, it runs under that account like the system's tor.
+        """
         async with self._lock:
             if number not in self._clients:
                 node = self._node(f"client{number}", 100 + number)
-                self._write(node, _CLIENT)
+                node.user = user
+                self._write(node, _CLIENT.replace("{sharing}", "" if user is None else _SHARED))
+                if user is not None:
+                    os.chown(node.folder, user, os.getgid())
+                    node.folder.chmod(0o750)
                 await self.start(node)
                 self._clients[number] = node
         return self._clients[number]
@@ -307,6 +320,10 @@ class TorNetwork:
     async def _spawn(self, node: TorNode) -> None:
         (node.folder / "control").unlink(missing_ok=True)  # a killed tor leaves a stale socket
         command = ["tor", *OWN_TORRC_ONLY, "-f", str(node.folder / "torrc"), "--quiet"]
+        if node.user is not None:
+            # It may pass through our private directories to reach its own, but can write to no socket of ours.
+            rights = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search", "--pdeathsig=KILL"]
+            command = ["setpriv", f"--reuid={node.user}", "--clear-groups", *rights, *command]
         node.process = await self._children.enter_async_context(child(command))
 
     async def _make_keys(self) -> None:
@@ -488,11 +505,11 @@ async def _output(command: list[str], *, typed: bytes = b"") -> str:
     return done.stdout.decode()
 
 
-async def _serve(folder: Path, relays: int, clients: int) -> None:
+async def _serve(folder: Path, relays: int, clients: int, user: int | None) -> None:
     async with tor_network(folder, relays=relays) as net:
         async with bare_nursery() as nursery:
             for number in range(clients):
-                nursery.start_soon(net.client, number)
+                nursery.start_soon(net.client, number, user)
         nodes = [await net.client(number) for number in range(clients)]
         ready = [{"control": str(node.control), "socks": str(node.socks)} for node in nodes]
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
@@ -511,9 +528,10 @@ def main(arguments: Sequence[str]) -> int:
     )
     parser.add_argument("--relays", type=int, default=4)
     parser.add_argument("--clients", type=int, default=0)
+    parser.add_argument("--user", type=int, help="run the clients with this user ID, like the system's tor; needs root")
     asked = parser.parse_args(arguments)
     try:
-        trio.run(_serve, asked.folder, asked.relays, asked.clients)
+        trio.run(_serve, asked.folder, asked.relays, asked.clients, asked.user)
     except NoTorNetworkError as error:
         print(f"tor network: {error}", file=sys.stderr)
         return 3

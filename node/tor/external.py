@@ -13,6 +13,7 @@ from consensus.backoff import doubled
 from consensus.errors import LucidError
 from node.net.endpoints import connect, format_endpoint
 from node.tor.dials import OnionDialer
+from node.tor.entrances import Entrances
 from node.tor.interface import ExternalOnion, LatestStatus, OnionService, TorLimits, TorState, TorStatus
 from node.tor.onion import Onion
 from node.tor.socks import BACKEND_REFUSED, DialFailedError
@@ -25,8 +26,9 @@ class NoControlPortError(LucidError):
 class ExternalTor:
     """A `Tor` implementation without a control connection, created by `supervisor.open_tor`."""
 
-    def __init__(self, mode: ExternalOnion, limits: TorLimits) -> None:
+    def __init__(self, mode: ExternalOnion, limits: TorLimits, entrances: Entrances) -> None:
         self._mode = mode
+        self._entrances = entrances
         self._limits = limits
         self._dials = OnionDialer(mode.socks, limits)
         self._status = LatestStatus(TorStatus(TorState.CONNECTING))
@@ -55,6 +57,7 @@ class ExternalTor:
                 "cannot set client authorisation without a control port: "
                 "use the authorized_clients directory in the onion service's HiddenServiceDir"
             )
+        await self._entrances.route(service)  # the torrc may name the service's entrance
         self._served = True
         self._doubt.set()
         await self._reached.wait()

@@ -30,6 +30,7 @@ from node.net.endpoints import Endpoint
 from node.runtime.nursery import bare_nursery
 from node.tor.budget import CircuitBudget
 from node.tor.control import COLLISION, TorClosedError, TorCommandError, TorControl, TorUnresponsiveError
+from node.tor.entrances import Entrances
 from node.tor.interface import OnionService, TorLimits
 from node.tor.onion import Onion, onion_of, reader_key
 from node.tor.socks import BACKEND_REFUSED, DialFailedError
@@ -130,7 +131,7 @@ class HostedOnions:
     """The onion services hosted through one tor.
 
     `judge` receives a subject and its problem, or "" once the problem clears. `find` returns whether an HSDir has a
-    service's descriptor, or None if that is unknown.
+    service's descriptor, or None if that is unknown. A tor that we run needs no `entrances`.
     """
 
     def __init__(
@@ -139,7 +140,9 @@ class HostedOnions:
         dial: Callable[[Onion, int, str], Awaitable[trio.abc.Stream]],
         find: Callable[[Onion], Awaitable[bool | None]],
         judge: Callable[[str, str], None],
+        entrances: Entrances | None = None,
     ) -> None:
+        self._entrances = entrances
         self._limits = limits
         self._dial = dial
         self._find = find
@@ -239,10 +242,11 @@ class HostedOnions:
                 served.again = trio.Event()
                 turn = self._budget.publication() if served.service.is_temporary else nullcontext()
                 try:
+                    service = served.service
+                    if self._entrances is not None:
+                        service = await self._entrances.route(service, control)
                     async with turn, self._publishing:
-                        await publish(
-                            control, served.service, self._limits, reader=await self._add_probe_key(control, served)
-                        )
+                        await publish(control, service, self._limits, reader=await self._add_probe_key(control, served))
                 except (NotPublishedError, TorCommandError) as error:
                     if not served.service.is_temporary:
                         self._set_problem(served, PUBLISH, str(error))
@@ -307,7 +311,8 @@ class HostedOnions:
 
     async def _probe(self, onion: Onion, served: HostedOnion, failed: int) -> int:
         """Probe a service once and return the updated number of consecutive failures."""
-        port = next(iter(served.service.ports))
+        port, target = next(iter(served.service.ports.items()))
+        refused = f"nothing is listening behind port {port} of this node's onion service"
         why = ""
         times = 0
         if await self._find(onion) is False:
@@ -319,10 +324,13 @@ class HostedOnions:
                 await trio.aclose_forcefully(await self._dial(onion, port, PROBE))
             except DialFailedError as error:
                 if error.code == BACKEND_REFUSED:  # also SOCKS's general failure; neither calls for republishing
-                    why = f"nothing is listening behind port {port} of this node's onion service, or tor was cut off"
+                    why = f"{refused}, or tor was cut off"
                 else:
                     times = failed + 1
                     why = f"this node's onion service could not be reached, {times} times in a row: {error}"
+            else:
+                if self._entrances is not None and await self._entrances.is_dead_end(target):
+                    why = refused
         self._set_problem(served, PROBE, why)
         return times
 

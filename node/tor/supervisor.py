@@ -27,6 +27,7 @@ from node.tor.control import (
 )
 from node.tor.descriptors import DescriptorSearch
 from node.tor.dials import OnionDialer
+from node.tor.entrances import Entrances
 from node.tor.external import ExternalTor
 from node.tor.heartbeat import CLOCK, NETWORK, RELAYS, SILENCE, Heartbeat
 from node.tor.interface import (
@@ -65,7 +66,13 @@ LOST: Final = (
 class SupervisedTor:
     """A `Tor` implementation that uses tor's control port, created by `open_tor`."""
 
-    def __init__(self, mode: ManagedTor | SystemTor, limits: TorLimits, process: TorProcess | None) -> None:
+    def __init__(
+        self,
+        mode: ManagedTor | SystemTor,
+        limits: TorLimits,
+        process: TorProcess | None,
+        entrances: Entrances | None = None,
+    ) -> None:
         self._limits = limits
         self._process = process
         self._private = is_private(mode.network) if isinstance(mode, ManagedTor) else mode.private
@@ -78,7 +85,9 @@ class SupervisedTor:
             socks = process.socks
         self._descriptors = DescriptorSearch(limits.dialled_most)
         self._dials = OnionDialer(socks, limits, partial(self._find, limits.fetch_s))
-        self._ours = HostedOnions(limits, self._dials.dial_once, partial(self._find, limits.dial_s), self._set_problem)
+        self._ours = HostedOnions(
+            limits, self._dials.dial_once, partial(self._find, limits.dial_s), self._set_problem, entrances
+        )
         self._secrets: dict[Onion, bytes] = {}
         self._heart = Heartbeat(limits, self._set_problem)
         self._woken = trio.Event()
@@ -369,16 +378,17 @@ async def open_tor(mode: ManagedTor | SystemTor | ExternalOnion, limits: TorLimi
 
     May raise TorOutdatedError at any time, without an exception group.
     """
-    async with AsyncExitStack() as until:
+    limits = limits or TorLimits()
+    async with AsyncExitStack() as until, bare_nursery() as nursery:
         tor: SupervisedTor | ExternalTor
         if isinstance(mode, ExternalOnion):
-            tor = ExternalTor(mode, limits or TorLimits())
+            tor = ExternalTor(mode, limits, Entrances(nursery))
+        elif isinstance(mode, SystemTor):
+            tor = SupervisedTor(mode, limits, None, Entrances(nursery))
         else:
-            process = TorProcess(mode, until) if isinstance(mode, ManagedTor) else None
-            tor = SupervisedTor(mode, limits or TorLimits(), process)
-        async with bare_nursery() as nursery:
-            nursery.start_soon(tor.supervise)
-            try:
-                yield tor
-            finally:
-                nursery.cancel_scope.cancel()
+            tor = SupervisedTor(mode, limits, TorProcess(mode, until))
+        nursery.start_soon(tor.supervise)
+        try:
+            yield tor
+        finally:
+            nursery.cancel_scope.cancel()

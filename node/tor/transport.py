@@ -28,6 +28,8 @@ from node.tor.socks import DialFailedError
 PORT: Final = 4001
 """The virtual port of every node's onion service. It is libp2p's customary port."""
 WITHDRAW_S: Final = 2.0
+FIRST_DIAL_S: Final = 60.0
+"""A node that nobody has dialled for this long after its publication dials itself."""
 _HEAD: Final = bytes((0xBD, 0x03))
 _NAME_BYTES: Final = 35
 
@@ -72,6 +74,14 @@ class OnionTransport:
         self._port = port
         self._readers = tuple(readers)
         self._onion = onion
+        self._was_dialled = False
+
+    @property
+    def is_reachable(self) -> bool:
+        """Whether a connection has arrived through tor, and the address is published without an outage."""
+        status = self._tor.status()
+        onion = self._onion or self._ours.onions[0]
+        return self._was_dialled and onion in status.onions and onion not in status.outages
 
     def handles(self, address: bytes) -> bool:
         """Return whether `address` is a valid onion multiaddr."""
@@ -99,15 +109,30 @@ class OnionTransport:
         """
         listener, endpoint = await _listener(self._backend)
         onions = self._ours.onions if self._onion is None else (self._onion,)
+
+        async def arrive(stream: trio.abc.Stream) -> None:
+            self._was_dialled = True
+            await accept(stream)
+
         async with listener, bare_nursery() as nursery:
             try:
-                await nursery.start(trio.serve_listeners, accept, [listener])
+                await nursery.start(trio.serve_listeners, arrive, [listener])
                 nursery.start_soon(self._ours.run, {self._port: endpoint}, self._readers)
                 task_status.started(tuple(multiaddr(onion, self._port) for onion in onions))
+                await self._probe_unless_dialled()
                 await trio.sleep_forever()
             finally:
                 with trio.CancelScope(shield=True), trio.move_on_after(WITHDRAW_S):
                     await (self._ours.withdraw() if self._onion is None else self._tor.withdraw(self._onion))
+
+    async def _probe_unless_dialled(self) -> None:
+        """Find out early that nobody can connect. Dialling out would hide that until two such nodes must meet."""
+        status = self._tor.status()
+        while not status.onions:
+            status = await self._tor.changed(status)
+        await trio.sleep(FIRST_DIAL_S)
+        if not self._was_dialled:
+            self._tor.request_probe(self._onion or self._ours.onions[0])
 
 
 async def _listener(backend: Endpoint) -> tuple[trio.SocketListener, Endpoint]:

@@ -16,14 +16,14 @@ from node.exits import UnavailableError
 from node.files.file_lock import file_lock
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.net.endpoints import BadEndpointError, Endpoint
+from node.net.endpoints import BadEndpointError, Endpoint, is_listening
 from node.runtime.nursery import bare_nursery
 from node.tor.blocking import wait_bootstrapped
 from node.tor.dials import OnionDialer
 from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError
 from node.tor.process import NoTorProcessError, torrc_for
 from node.tor.supervisor import open_tor
-from node.transport.setup import exit_socks_endpoint, is_listening, read_extra_torrc, tor_limits, tor_mode
+from node.transport.setup import exit_socks_endpoint, read_extra_torrc, tor_limits, tor_mode
 
 
 class CommandTor:

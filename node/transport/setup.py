@@ -32,7 +32,7 @@ from node.exits import UnavailableError, UsageError
 from node.files.state_file import PermanentFile
 from node.home.data_directory import Home
 from node.home.settings import Config
-from node.net.endpoints import BadEndpointError, Endpoint, connect, parse_endpoint, plain_path
+from node.net.endpoints import BadEndpointError, Endpoint, is_listening, parse_endpoint, plain_path
 from node.net.loopback import Loopback
 from node.net.multiaddrs import format_multiaddr
 from node.net.swarm import Transport
@@ -81,6 +81,10 @@ class OpenTransport(NamedTuple):
     tor: Tor | None
     onion: RotatingOnion | None = None
     """Our onion service, if we hold its key."""
+
+    def is_reachable(self) -> bool:
+        """Return whether a connection has arrived through tor, and no outage is known."""
+        return isinstance(self.transport, OnionTransport) and self.transport.is_reachable
 
 
 @asynccontextmanager
@@ -333,15 +337,6 @@ def open_exit_socks(home: Home, config: Config, report: Callable[[str], None]) -
         mode = ManagedTor(Path(folder, "tor"), torrc, config.tor_bridges, config.tor_proxy)
         with run_tor_in_thread(mode, tor_limits(config, torrc), report):
             yield mode.socket("outside")
-
-
-async def is_listening(endpoint: Endpoint) -> bool:
-    """Return whether a local endpoint accepts connections."""
-    try:
-        async with await connect(endpoint):
-            return True
-    except (OSError, BadEndpointError):
-        return False
 
 
 def tron_of(home: Home, config: Config, terms: NetworkTerms, suggested: Sequence[str] = ()) -> "Tron | None":

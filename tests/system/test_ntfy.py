@@ -15,8 +15,8 @@ from node.alerts.channels import channels_of
 from node.alerts.delivery import AlertSender
 from node.home.data_directory import Home
 from node.home.settings import Config
+from node.net.endpoints import is_listening
 from node.runtime.log import EventLog
-from node.transport.setup import is_listening
 from pipeline.child import child
 from tests.system.waiting import within
 

@@ -26,6 +26,7 @@ quotes do no harm. All errors are reported together, with their line numbers; `l
 | `LUCID_HOME` | the data directory, unless `--home` is given |
 | `LUCID_PASSPHRASE_FILE` | a file whose first line is the vault passphrase, unless `--passphrase-file` is given |
 | `LUCID_SUPERVISED` | `1` says that a container or [your own unit](install.md#your-own-unit) starts the node at boot |
+| `LUCID_TOR_ENTRANCES` | where the service offers its [sockets to the system's tor](install.md#sandboxing) |
 """
 TYPES: Final = {bool: "Boolean", int: "Integer", str: "String"}
 

@@ -244,6 +244,8 @@ def _service_lines(status: RunningStatus) -> Iterator[str]:
     if (tor := status["tor"]) is not None:
         reason = f": {tor['reason']}" if tor["reason"] else ""
         yield f"tor        {tor['state']}, version {tor['version'] or 'unknown'}{reason}"
+        if (is_reachable := tor.get("reachable")) is not None and tor["state"] in {"up", "degraded"}:
+            yield f"address    {'reachable' if is_reachable else 'not confirmed by a connection through Tor'}"
     if (rpc := status.get("rpc")) is not None:
         yield f"rpc        {rpc['address']}{' and ' + rpc['onion'] + ':8545' if rpc['onion'] else ''}"
     if (web := status.get("web")) is not None:

@@ -11,16 +11,15 @@ import os
 import shutil
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 import trio
 
 from node.exits import CheckFailedError, CommandError
+from node.net.local_peers import peer_user
 from node.sharing.guest.viewer import DECLINED, NOTICE, Page, RightsMessage, Visit
 from node.sharing.protocol import BY_RDP, READ_BYTES, BadMessageError, SharingMessageKind
 
-SOCKETS: Final = Path("/proc/net/tcp")
 PATIENCE_S: Final = 8.0
 """How long a new connection is held while the desktop is unreachable. Clients wait slightly longer for a response."""
 RETRY_S: Final = 0.5
@@ -70,12 +69,7 @@ class RdpVisit(Visit):
         self.agreed.set()
 
     async def _serve(self, stream: trio.SocketStream) -> None:
-        if owner_of(
-            stream.socket.getpeername(), stream.socket.getsockname(), SOCKETS.read_text(encoding="utf-8")
-        ) not in {
-            0,
-            os.getuid(),
-        }:
+        if peer_user(stream) not in {0, os.getuid()}:
             return
         client = _Client(stream)
         sentence = ""
@@ -121,12 +115,3 @@ class _Client:
                 self.is_in.set()
         elif message[0] == SharingMessageKind.RDP:
             await self._stream.send_all(message[1:])
-
-
-def owner_of(there: tuple[str, int], here: tuple[str, int], sockets: str) -> int | None:
-    """Return the user ID of the peer of a local connection, according to the kernel's socket table."""
-    wanted = [f"{int.from_bytes(trio.socket.inet_aton(host), 'little'):08X}:{port:04X}" for host, port in (there, here)]
-    for row in sockets.splitlines():
-        if (fields := row.split())[1:3] == wanted:
-            return int(fields[7])
-    return None

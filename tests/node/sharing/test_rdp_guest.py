@@ -9,7 +9,8 @@ import pytest
 import trio
 
 from node.exits import UnavailableError
-from node.sharing.guest.rdp_guest import SOCKETS, RdpVisit, owner_of
+from node.net.local_peers import SOCKETS, owner_of
+from node.sharing.guest.rdp_guest import RdpVisit
 from node.sharing.protocol import SharingMessage, SharingMessageKind
 from tests.node.sharing.served_viewer import INVITATION
 from tests.system.waiting import PATIENCE_S

@@ -27,6 +27,7 @@ class PrivateTor:
 
 
 RUNNING: Final = "LUCID_TEST_TOR"
+TOR_USER: Final = 1  # daemon
 
 
 def parse_network(folder: Path, description: str) -> PrivateTor:
@@ -39,6 +40,8 @@ def parse_network(folder: Path, description: str) -> PrivateTor:
 def private_network() -> Iterator[PrivateTor]:
     with tempfile.TemporaryDirectory(prefix="tn") as folder:
         command = [sys.executable, "-P", "-m", "node.testbed.tor_network", folder, "--clients", "3"]
+        if os.geteuid() == 0:  # the clients stand in for the system's tor
+            command += ["--user", str(TOR_USER)]
         running = subprocess.Popen(
             ["setpriv", "--pdeathsig", "TERM", "--", *command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE
         )

@@ -11,8 +11,8 @@ from tests.system.waiting import PATIENCE_S
 
 
 @asynccontextmanager
-async def echo_at(path: Path) -> AsyncIterator[Path]:
-    """Run an echo server on the Unix socket `path` for the duration of the context."""
+async def echo_at(path: Path, mode: int = 0o700) -> AsyncIterator[Path]:
+    """Run an echo server on the Unix socket `path` for the duration of the context. tor's group needs `mode` 0o770."""
 
     async def serve(stream: trio.SocketStream) -> None:
         async with stream:
@@ -24,6 +24,7 @@ async def echo_at(path: Path) -> AsyncIterator[Path]:
 
     listening = trio.socket.socket(trio.socket.AF_UNIX)
     await listening.bind(str(path))
+    path.chmod(mode)
     listening.listen(16)
     async with bare_nursery() as nursery:
         nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listening)])

@@ -12,7 +12,7 @@ import trio
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from node.exits import UsageError
-from node.home.data_directory import Home
+from node.home.data_directory import TOR_ENTRANCES_VARIABLE, Home
 from node.net.swarm import PeerUnreachableError
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms
 from node.runtime.log import EventLog
@@ -73,11 +73,13 @@ async def dial_and_read(carried: OpenTransport, address: bytes) -> bytes:
 @pytest.mark.component
 @pytest.mark.parametrize("unix", [True, False])
 async def test_system_tor_and_external_onion_nodes_reach_each_other(
-    private_tor: PrivateTor, folder: Path, unix: bool
+    private_tor: PrivateTor, folder: Path, unix: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    if unix:
+        monkeypatch.setenv(TOR_ENTRANCES_VARIABLE, str(folder))  # as in the service
     seed = secrets.token_bytes(32)
     port = free_port()
-    ours = folder / "external" / "onion.socket" if unix else ("127.0.0.1", port)
+    ours = folder / "77.socket" if unix else ("127.0.0.1", port)
     listen = "" if unix else f'[network]\nlisten = "127.0.0.1:{port}"\n'
     external = (
         f'{listen}[tor]\nmode = "external"\nsocks = "{private_tor.socks[0]}"\nonion = "{onion_of(seed)}.onion:77"\n'

@@ -15,6 +15,7 @@ from typing import Final
 import pytest
 import trio
 
+from node.home.data_directory import TOR_ENTRANCES_VARIABLE
 from node.tor.control import open_control
 from node.tor.heartbeat import Heartbeat
 from node.tor.interface import (
@@ -225,7 +226,7 @@ async def test_external_onion_is_served_without_control_port(private_tor: Privat
                 "",
                 (mode.onion,),
             )
-            async with echo_at(backend):
+            async with echo_at(backend, 0o770):
                 await until(tor, lambda status: status.state is TorState.UP)
                 assert await tor.serve(OnionService(secrets.token_bytes(32), {80: backend})) == mode.onion
                 await wait_for_echo(client, mode.onion)
@@ -244,12 +245,13 @@ os.execv(sys.executable, [sys.executable, *sys.argv[1:]])
 
 
 def test_node_without_network_interfaces_serves_and_dials(private_tor: PrivateTor) -> None:
-    """Run in a new network namespace with loopback down, where only Unix sockets work."""
+    """Run in a new network namespace with loopback down, where only Unix sockets work, as in the service."""
     mapped = [] if os.getuid() == 0 else ["--map-root-user"]
+    folder = str(private_tor.folder)
     tests = [f"tests/node/tor/{name}[system]" for name in WITHOUT_INTERFACES]
     done = subprocess.run(
         ["unshare", *mapped, "--net", sys.executable, "-c", SEALED, "-P", "-m", "pytest", "-q", *tests],
-        env={**os.environ, RUNNING: private_tor.description, "TMPDIR": str(private_tor.folder)},
+        env={**os.environ, RUNNING: private_tor.description, "TMPDIR": folder, TOR_ENTRANCES_VARIABLE: folder},
         capture_output=True,
         check=False,
         text=True,

@@ -55,7 +55,7 @@ async def dial_with_retry(socks: Path, onion: Onion, isolation: str) -> trio.Soc
 
 
 async def test_published_onion_can_be_dialled_and_echoes(private_tor: PrivateTor) -> None:
-    async with echo_at(private_tor.folder / "b1") as target, open_control(private_tor.controls[0]) as control:
+    async with echo_at(private_tor.folder / "b1", 0o770) as target, open_control(private_tor.controls[0]) as control:
         async with published(control, target) as onion:
             async with await dial_with_retry(private_tor.socks[1], onion, "a") as stream:
                 assert await echoed(stream) == b"hello"
@@ -69,7 +69,7 @@ async def test_published_onion_can_be_dialled_and_echoes(private_tor: PrivateTor
 async def test_onion_with_client_authorisation_requires_the_key(private_tor: PrivateTor) -> None:
     ours, others = secrets.token_bytes(32), secrets.token_bytes(32)
     async with (
-        echo_at(private_tor.folder / "b2") as target,
+        echo_at(private_tor.folder / "b2", 0o770) as target,
         open_control(private_tor.controls[0]) as control,
         open_control(private_tor.controls[1]) as reader,
         published(control, target, readers=[reader_key(ours), reader_key(secrets.token_bytes(32))]) as onion,

@@ -1,0 +1,59 @@
+"""What the node's service shares with the system's tor, which has an account and an AppArmor profile of its own.
+
+The service's sandbox knows no other account, so it cannot give a socket to tor. Root therefore prepares a directory
+whose sockets inherit tor's group (node/tor/entrances).
+
+Source: Debian's tor package, for tor-service-defaults-torrc and the profile system_tor; apparmor.d(5).
+"""
+
+import grp
+import pwd
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from pipeline import durable
+
+ENTRANCES: Final = Path("/run/lucid-node-tor")
+PROFILE: Final = Path("/etc/apparmor.d/system_tor")
+_RULE: Final = f"{ENTRANCES}/*.socket rw,  # written by `lucid-node service install`"
+_ACCOUNTS: Final = ("debian-tor", "toranon", "tor")
+"""The accounts of tor in Debian and Ubuntu, in Fedora, and in Arch."""
+_DEFAULT_SOCKETS: Final = Path("/run/tor")
+
+
+def socket_group(socket: Path | None) -> str:
+    """Return the group that may use one of tor's sockets, or an empty string. It is never root's."""
+    if socket is None:
+        return ""
+    with suppress(OSError, KeyError):
+        group = socket.stat().st_gid
+        return grp.getgrgid(group).gr_name if group else ""
+    return tor_group(None) if socket.is_relative_to(_DEFAULT_SOCKETS) else ""  # tor may be stopped
+
+
+def tor_group(socket: Path | None) -> str:
+    """Return the group of the tor that owns a socket, else that of the system's tor, else an empty string."""
+    with suppress(OSError, KeyError):
+        if socket is not None and (owner := socket.stat().st_uid):
+            return grp.getgrgid(pwd.getpwuid(owner).pw_gid).gr_name
+    for name in _ACCOUNTS:
+        with suppress(KeyError):
+            return grp.getgrgid(pwd.getpwnam(name).pw_gid).gr_name
+    return ""
+
+
+def set_apparmor_rule(is_wanted: bool) -> None:
+    """Let tor's profile, if it has one, open the entrances, or withdraw that. Other rules stay. Raises OSError."""
+    if not PROFILE.exists():
+        return
+    local = PROFILE.parent / "local" / PROFILE.name
+    lines = local.read_text(encoding="utf-8", errors="surrogateescape").splitlines() if local.exists() else []
+    if (_RULE in lines) == is_wanted:
+        return
+    lines = [*lines, _RULE] if is_wanted else [line for line in lines if line != _RULE]
+    local.parent.mkdir(exist_ok=True)
+    durable.replace(local, "".join(f"{line}\n" for line in lines).encode(errors="surrogateescape"), 0o644)
+    with suppress(FileNotFoundError):  # without a working parser, no profile is loaded that could refuse tor
+        subprocess.run(["/usr/sbin/apparmor_parser", "--replace", PROFILE], capture_output=True, check=False)
