@@ -40,14 +40,18 @@ def written_folders(home: Home, config: Config) -> set[Path]:
 def awaited_folders(home: Home, config: Config) -> set[Path]:
     """Return those whose disks the start waits for. Waiting for a backup disk that is away would only delay it."""
     settings = (config.backup_to, config.store_chunks_to, os.path.dirname(config.alerts_file))
-    folders = {folder.resolve() for folder in replica_directories(home)} | _directories(home, settings)
+    folders = {_resolved(folder) for folder in replica_directories(home)} | _directories(home, settings)
     return {folder for folder in folders if folder != home.replicas or os.path.ismount(folder)}
 
 
 def _directories(home: Home, locations: Iterable[str]) -> set[Path]:
     paths = (Path(location) for location in locations if location.startswith("/") and not is_hanging(location))
     # The sandbox would hide a symbolic link in a user's home.
-    return {path if is_hidden(path) and not path.is_relative_to(home.path) else path.resolve() for path in paths}
+    return {path if is_hidden(path) and not path.is_relative_to(home.path) else _resolved(path) for path in paths}
+
+
+def _resolved(path: Path) -> Path:
+    return path if mounts.absent_automount(path) else path.resolve()
 
 
 def read_files(home: Home, config: Config) -> set[Path]:
@@ -66,6 +70,8 @@ def read_files(home: Home, config: Config) -> set[Path]:
 
 def grant_for(home: Home, folder: Path) -> Path:
     """Return the path that makes a directory writable, whichever disk is mounted there and whenever."""
+    if (away := mounts.absent_automount(folder)) is not None:
+        return away
     for media in mounts.REMOVABLE_MEDIA:
         if media in folder.parents:  # a mount point, or the directory in which a desktop creates and removes them
             return media / folder.relative_to(media).parts[0]

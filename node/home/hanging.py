@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
-from node.home import disks
+from node.home import disks, mounts
 
 ANSWER_S: Final = 10.0
 """The timeout for looking at a disk, which may have to spin up first."""
@@ -33,6 +33,8 @@ class DiskHangsError(OSError):
 def call_disk(path: Path | str, call: Callable[[], _Result], timeout_s: float = ANSWER_S) -> _Result:
     """Return the result of a call that uses the disk of `path`. Raises DiskHangsError, and whatever the call raises."""
     path = Path(os.path.abspath(path))
+    if mounts.absent_automount(path) is not None:
+        raise FileNotFoundError(errno.ENOENT, "its disk is not plugged in", str(path))
     if any(thread.is_alive() and path.is_relative_to(blocked) for blocked, thread in _blocked.copy().items()):
         raise DiskHangsError(path)
     results, errors = list[_Result](), list[BaseException]()
@@ -67,7 +69,8 @@ def ask_disk(path: Path | str, call: Callable[[], _Result], default: _Result) ->
 def is_hanging(path: Path | str) -> bool:
     """Return whether the disk of a path does not respond. A missing path is not hanging."""
     try:
-        call_disk(path, lambda: _touch(path))
+        with suppress(FileNotFoundError):
+            call_disk(path, lambda: _touch(path))
     except DiskHangsError:
         return True
     return False

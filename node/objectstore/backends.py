@@ -166,8 +166,10 @@ class DirectoryObjectStore:
 
     def _check(self) -> None:
         """Raise UnavailableError if the directory is missing or unmounted, which would look like an empty store."""
+        point, exists = mounts.absent_automount(self.root), False
         try:
-            point, exists = self._call(lambda: (mounts.missing_mount(self.root), self.root.is_dir()))
+            if point is None:
+                point, exists = self._call(lambda: (mounts.missing_mount(self.root), self.root.is_dir()))
         except OSError as error:
             raise UnavailableError(f"{self.root} cannot be used: {reason(error)}") from error
         if point is not None:

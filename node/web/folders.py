@@ -16,7 +16,7 @@ from node.backup.restores.overview import is_denied, ownership_command
 from node.backup.storage.vaults import vault_names
 from node.exits import CommandError
 from node.home import disks
-from node.home.hanging import ask_disk, call_disk, is_hanging
+from node.home.hanging import ask_disk, call_disk
 from node.objectstore.backends import DirectoryObjectStore, access_command
 from node.text.ordinary_text import is_ordinary_line
 from node.text.value_parsers import line
@@ -100,10 +100,15 @@ def _unreadable_backups() -> Iterator[Path]:
                 yield folder
 
 
+def _is_folder(path: Path) -> bool:
+    os.statvfs(path)  # the cache may answer for a disk that hangs, but never to this
+    return path.is_dir()
+
+
 def browse(text: str, *, for_new_backup: bool) -> Browsed:
     """Open a folder, or the nearest one above it that exists."""
     asked = Path(os.path.abspath(os.path.expanduser(text if is_ordinary_line(text) and text else "~")))
-    path = next(each for each in (asked, *asked.parents) if not is_hanging(each) and os.path.isdir(each))
+    path = next(each for each in (asked, *asked.parents) if ask_disk(each, partial(_is_folder, each), False))
     names = _subfolders(path)
     return Browsed(path, names[:FOLDERS_SHOWN], len(names), _folder_for_backups(path) if for_new_backup else path)
 

@@ -7,6 +7,7 @@ import pytest
 
 from node.home import mounts
 from node.home.data_directory import Home
+from node.home.hanging import ask_disk, is_hanging
 from node.sessions.recording.recorder_api import HomeLedger
 from pipeline.proofs.manifest import sign
 from tests.node.command_line import Typed
@@ -89,3 +90,30 @@ async def test_recorder_does_not_recreate_vanished_data_directory(tmp_path: Path
     with pytest.raises(OSError, match="gone"):
         gone.journals.ensure(made.opening.session)
     assert not gone.path.exists()
+
+
+def kernel_table(monkeypatch, tmp_path, *lines):
+    (table := tmp_path / "mountinfo").write_text("\n".join(["1 1 8:1 / / rw shared:1 - ext4 /dev/sda1 rw", *lines]))
+    monkeypatch.setattr(mounts, "MOUNTED", table)
+
+
+def test_mount_point_that_the_sandbox_bound_onto_itself_has_no_disk(expected, tmp_path, monkeypatch):
+    expected(disk := tmp_path / "usb")
+    bound = f"2 1 8:1 {disk} {disk} rw - ext4 /dev/sda1 rw"
+    kernel_table(monkeypatch, tmp_path, bound)
+    assert mounts.missing_mount(disk / "lucid") == disk
+    for parent in (1, 2):  # a disk that is mounted later may appear beside the bind, or on it
+        kernel_table(monkeypatch, tmp_path, bound, f"3 {parent} 8:17 / {disk} rw master:4 - ext4 /dev/sdb1 rw")
+        assert mounts.missing_mount(disk / "lucid") is None
+
+
+def test_automount_without_its_disk_is_away_and_is_not_touched(expected, tmp_path, monkeypatch):
+    expected(disk := tmp_path / "usb")
+    monkeypatch.setattr(mounts, "DEVICES", tmp_path / "dev")
+    kernel_table(monkeypatch, tmp_path, f"2 1 0:40 / {disk} rw - autofs systemd-1 rw")
+    assert (mounts.missing_mount(disk / "lucid"), is_hanging(disk / "lucid")) == (disk, False)
+    assert ask_disk(disk / "lucid", lambda: "touched", default="away") == "away"
+    (tmp_path / "dev/disk/by-uuid").mkdir(parents=True)
+    (tmp_path / "dev/disk/by-uuid/2").symlink_to("../../sdb1")
+    assert mounts.missing_mount(disk / "lucid") is None
+    assert ask_disk(disk / "lucid", lambda: "touched", default="away") == "touched"

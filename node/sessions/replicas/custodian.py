@@ -253,7 +253,7 @@ class Custodian:
     def _open_stored(self, root: Digest) -> Readable | None:
         try:
             size = self._files.size(root)
-        except KeyError:
+        except (KeyError, OSError):
             return None
 
         async def read(offset: int, most: int) -> bytes:

@@ -13,6 +13,7 @@ from consensus.backoff import RetryDelays
 from consensus.ids import Digest
 from node.exits import CommandError, reason
 from node.files.failures import clear_failure, load_failures, report_failure
+from node.home.hanging import DiskHangsError
 from node.home.replica_location import ReplicaLocation, directory_of, load_location
 from node.net.host import Host
 from node.overlay.replica_protocol.host_messages import ReplicaDamaged, ReplicaFound, ReplicaMissing
@@ -20,6 +21,7 @@ from node.overlay.replicas.custody_index import HeldReplica
 from node.overlay.replicas.inventory import Inventory
 from node.runtime.calendar_waits import Countdown
 from node.runtime.log import EventLog
+from node.runtime.nursery import bare_nursery
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.storage.replica_disk import CLAIM, DISK_FAILURE, MOVE_FAILURE, ReplicaDisk
 from node.sessions.storage.replica_move import move_replicas
@@ -59,6 +61,8 @@ class DiskUpkeep:
         self._move_due = 0.0
         self._move_delays = RetryDelays(interval_s, COMPARISON_INTERVAL_S)
         self._configured: str | None = None
+        self.has_verdict = trio.Event()
+        """Set once the first check has ended, or has found the disk hanging."""
         self.on_resumed: Callable[[], None] = lambda: None
         host.on_fact(
             ReplicaDamaged,
@@ -67,9 +71,32 @@ class DiskUpkeep:
 
     async def watch(self) -> None:
         """Check the disk until cancelled."""
+        async with bare_nursery() as nursery:
+            nursery.start_soon(self._report_stalls)
+            while True:
+                try:
+                    await self.check()
+                finally:
+                    self.has_verdict.set()
+                await trio.sleep(self._interval_s)
+
+    async def _report_stalls(self) -> None:
+        """Report a disk that hangs. The check cannot, because it may be waiting for that disk too."""
         while True:
             await trio.sleep(self._interval_s)
-            await self.check()
+            if self._files.is_stalled:
+                self._files.is_usable = False  # until a check has passed
+                await self._report(self._describe_stall())
+                self.has_verdict.set()
+
+    def _describe_stall(self) -> str:
+        return self._disk.describe(DiskHangsError(self._files.folder))
+
+    async def _report(self, problem: str) -> None:
+        await trio.to_thread.run_sync(report_failure, self._home.path, DISK_FAILURE, problem)
+        if problem != self._problem:
+            self._log.error("replicas.paused", reason=problem)
+        self._problem = problem
 
     async def maintain(self) -> None:
         """Move the replicas and compare them with the records whenever that is due, until cancelled."""
@@ -88,16 +115,16 @@ class DiskUpkeep:
         problem = await trio.to_thread.run_sync(self._disk.check, expected, trio.current_time())
         if self._host.running and not await self._retry_deletions():
             problem = problem or self._disk.describe_fault()
+        if self._files.is_stalled:
+            problem = self._describe_stall()
         if problem is not None:
-            await trio.to_thread.run_sync(report_failure, self._home.path, DISK_FAILURE, problem)
-            if problem != self._problem:
-                self._log.error("replicas.paused", reason=problem)
+            await self._report(problem)
         else:
             clear_failure(self._home.path, DISK_FAILURE)
             if self._problem is not None:
                 self._log.info("replicas.resumed", directory=str(self._files.folder))
                 self._move_due = 0.0
-            if was_paused or folder != self._files.folder:
+            if was_paused or self._problem is not None or folder != self._files.folder:
                 self._resume()
         self._problem = problem
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from node.home.disks import is_same_disk
+from node.home.hanging import call_disk
 from node.home.replica_location import ReplicaHome, replica_directory
 from node.store.chunks.replicas import ReplicaFiles
 from node.store.integrity import DATA
@@ -34,7 +35,7 @@ class BudgetedHome(ReplicaHome, Protocol):
 
 def budgeted_replicas(home: BudgetedHome) -> ReplicaFiles:
     """Return a node's replica files, which leave the space that the node needs on their disk."""
-    return ReplicaFiles(replica_directory(home), lambda folder: own_needs(home, folder))
+    return ReplicaFiles(replica_directory(home), lambda folder: own_needs(home, folder), call_disk)
 
 
 def own_needs(home: BudgetedHome, folder: Path) -> int:

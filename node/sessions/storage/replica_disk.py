@@ -17,7 +17,8 @@ from blake3 import blake3
 from consensus.ids import Digest, NodeId
 from node.exits import UnavailableError, UsageError, reason
 from node.files.failures import clear_failure, load_failures
-from node.home.mounts import missing_mount, unmounted_message
+from node.home.hanging import ask_disk
+from node.home.mounts import absent_automount, missing_mount, unmounted_message
 from node.home.replica_location import (
     REPLICA_LOCATION,
     ReplicaHome,
@@ -64,7 +65,7 @@ class ReplicaDisk:
 
     def check(self, expected: Sequence[Digest], now_s: float) -> str | None:
         """Look at the disk, and return its problem. `expected` is a sample of the replicas that have records."""
-        with self.files.lock:
+        with self.files.timed(), self.files.lock:
             self._sample = expected
             try:
                 self._recognise()
@@ -132,6 +133,8 @@ class ReplicaDisk:
         stored = REPLICA_LOCATION.read(self.home.replica_location)
         self._use(location := stored or load_location(self.home))
         folder = self.files.folder
+        if absent_automount(folder) is not None:
+            raise UnavailableError(_describe_missing(folder))
         if self.is_marked(folder) and self._empty_mount_point(folder) is not None:
             (folder / MARKER).unlink()  # it dates from before a disk was mounted here
         if not self.is_marked(folder):
@@ -200,6 +203,8 @@ class ReplicaDisk:
                 remedy = "check `dmesg` and mount it writable. For a service, run `lucid-node service install` again"
             case errno.EACCES | errno.EPERM:
                 state, remedy = "denies access", "give the directory and its files to the node's user"
+            case errno.ETIMEDOUT:
+                state, remedy = "does not respond", "check its cable and `dmesg`, and reconnect it"
             case errno.ENOSPC | errno.EDQUOT:
                 state, remedy = "has no space for its marker", "free some space"
             case _:
@@ -222,10 +227,11 @@ def find_missing_disk(home: ReplicaHome) -> str | None:
     folder = directory_of(home, location.current)
     if not location.current and not os.path.lexists(folder):  # the daemon may create the default directory
         return None
-    with suppress(OSError):  # the daemon diagnoses a disk that cannot be read
-        if not (folder / MARKER).exists() and not any(folder.glob("??/*.replica")):
-            return _describe_missing(folder)
-    return None
+    if absent_automount(folder) is not None:
+        return _describe_missing(folder)
+    # The daemon diagnoses a disk that cannot be read.
+    has_files = ask_disk(folder, lambda: (folder / MARKER).exists() or any(folder.glob("??/*.replica")), default=True)
+    return None if has_files else _describe_missing(folder)
 
 
 def claim_replica_directory(home: ReplicaHome, node: NodeId) -> Path:

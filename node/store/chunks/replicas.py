@@ -14,8 +14,10 @@ import errno
 import os
 import re
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -29,6 +31,9 @@ from pipeline.stores import NoSpaceError, free_bytes
 
 RESERVE_BYTES: Final = 256 << 20
 """The disk space left free regardless of the configured capacity. With a full disk a node cannot record or publish."""
+
+STALL_S: Final = 120.0
+"""A disk that takes longer for one operation on a replica is hanging."""
 
 _READ_BYTES: Final = 64 * SEGMENT
 
@@ -90,10 +95,17 @@ def replica_path(folder: Path, name: Digest, kind: str = "replica") -> Path:
 class ReplicaFiles:
     """The replicas in a directory. In a daemon, node/sessions/storage/replica_disk maintains the attributes.
 
-    `own_needs` returns the bytes that the node needs for itself on a directory's disk.
+    `own_needs` returns the bytes that the node needs for itself on a directory's disk. `ask` makes a call to that
+    disk with a timeout, for the figures that the daemon's loop reads.
     """
 
-    def __init__(self, folder: Path, own_needs: Callable[[Path], int] = lambda _folder: 0) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        own_needs: Callable[[Path], int] = lambda _folder: 0,
+        ask: Callable[[Path, Callable[[], int]], int] = lambda _folder, call: call(),
+    ) -> None:
+        self._ask = ask
         self.folder = folder
         self._own_needs = own_needs
         self.marker: bytes | None = None
@@ -106,18 +118,37 @@ class ReplicaFiles:
         """The last error of the disk, with the replica that it concerned."""
         self.lock = threading.RLock()
         """Keeps a move from copying a replica that is being finished or deleted."""
+        self._under_way: dict[object, float] = {}
+        """When each unfinished operation began, on the monotonic clock."""
+
+    @contextmanager
+    def timed(self) -> Iterator[None]:
+        """Watch an operation on the disk. It cannot be interrupted, but `is_stalled` shows that it takes too long."""
+        self._under_way[operation := object()] = time.monotonic()
+        try:
+            yield
+        finally:
+            del self._under_way[operation]
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether an operation has been waiting for the disk for STALL_S."""
+        return any(time.monotonic() - began > STALL_S for began in self._under_way.copy().values())
+
+    def _free_bytes(self) -> int:
+        return self._ask(self.folder, partial(free_bytes, self.folder))
 
     def spare(self) -> int:
         """Return the free bytes beyond the reserve and the node's own needs; a negative number is the shortfall."""
         try:
-            return 0 if self.is_paused else free_bytes(self.folder) - RESERVE_BYTES - self._own_needs(self.folder)
+            return 0 if self.is_paused else self._free_bytes() - RESERVE_BYTES - self._own_needs(self.folder)
         except OSError:  # the next check of the disk reports it
             return 0
 
     def is_nearly_full(self) -> bool:
         """Return whether half of the reserve is used, so that there is no time left to hand replicas over."""
         try:
-            return not self.is_paused and free_bytes(self.folder) < RESERVE_BYTES // 2
+            return not self.is_paused and self._free_bytes() < RESERVE_BYTES // 2
         except OSError:  # the next check of the disk reports it
             return False
 
@@ -128,7 +159,7 @@ class ReplicaFiles:
     def disk(self, data_directory: Path) -> dict[str, int]:
         """Return the free space of both disks, and the part that is available for replicas, for `status`."""
         try:
-            free = free_bytes(self.folder)
+            free = self._free_bytes()
         except OSError:  # the next check of the disk reports it
             free = 0
         return {"disk_free": free, "home_disk_free": free_bytes(data_directory), "replica_room": self.available_space()}
@@ -136,12 +167,13 @@ class ReplicaFiles:
     @property
     def is_paused(self) -> bool:
         """Whether no replica may be accepted, nor given up as damaged."""
-        return not self.is_usable or self.is_moving or self.fault is not None
+        return not self.is_usable or self.is_moving or self.fault is not None or self.is_stalled
 
     @contextmanager
     def _noting_fault(self, name: Digest) -> Iterator[None]:
         try:
-            yield
+            with self.timed():
+                yield
         except UnmarkedDirectoryError:
             self.is_usable = False
             raise
@@ -173,9 +205,9 @@ class ReplicaFiles:
         return self._path(name, "replica").exists()
 
     def size(self, name: Digest) -> int:
-        """Return the size of a stored replica. Raises KeyError."""
+        """Return the size of a stored replica. Raises KeyError, or OSError if the disk fails or hangs."""
         try:
-            return self._path(name, "replica").stat().st_size
+            return self._ask(self.folder, partial(os.path.getsize, self._path(name, "replica")))
         except FileNotFoundError:
             raise KeyError(name) from None
 

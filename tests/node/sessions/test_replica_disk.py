@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+import trio
 
 from consensus.merkle import segment_root
 from node.exits import UnavailableError, UsageError
@@ -133,8 +134,11 @@ def test_marker_beneath_a_mounted_disk_is_not_taken_for_the_disk(world, tmp_path
 
 def test_empty_bind_mount_is_usable(tmp_path, monkeypatch):
     (tmp_path / "fstab").write_text(f"/srv/replicas {tmp_path}/home/replicas none bind\n")
-    for table in ("FSTAB", "MOUNTED"):
-        monkeypatch.setattr(f"node.home.mounts.{table}", tmp_path / "fstab")
+    (tmp_path / "mounted").write_text(
+        f"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 8:1 /srv/replicas {tmp_path}/home/replicas rw - ext4 /dev/sda1 rw\n"
+    )
+    monkeypatch.setattr("node.home.mounts.FSTAB", tmp_path / "fstab")
+    monkeypatch.setattr("node.home.mounts.MOUNTED", tmp_path / "mounted")
     assert not VolunteerWorld(tmp_path / "home").problem()
 
 
@@ -370,3 +374,20 @@ def test_move_from_a_failing_disk_rescues_the_rest_and_gives_up_nothing_unasked(
     claim_replica_directory(world.home, VOLUNTEER)
     world.tend()
     assert world.held() == world.served() == {*world.chunks} - {unreadable}
+
+
+def test_operation_that_does_not_return_pauses_the_disk_until_it_does(world, monkeypatch):
+    async def watch_briefly():
+        with trio.move_on_after(5):
+            await world.upkeep.watch()
+
+    with world.files.timed():
+        world.perform(watch_briefly)
+        assert world.problem() == ""
+        monkeypatch.setattr("node.store.chunks.replicas.STALL_S", 0)
+        monkeypatch.setattr(world.upkeep, "check", trio.sleep_forever)
+        world.perform(watch_briefly)
+        assert ("does not respond" in world.problem(), world.files.has_space(1)) == (True, False)
+        monkeypatch.undo()
+    world.tend()
+    assert (world.problem(), world.files.has_space(1)) == ("", True)
