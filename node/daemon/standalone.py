@@ -154,7 +154,7 @@ class StandaloneDaemon:
         self.annotations = Annotations(opened.store, opened.chunks, opened.secrets)
         self._deletions = SessionDeleter(opened.library, self.annotations, wall_ms)
         self._open = OpenSessions(opened.library, wall_ms, self._on_record, log)
-        retention = Retention(self._deletions, lambda: opened.config.retention_s, wall_ms)
+        retention = Retention(self._deletions, lambda: opened.config.retention_s, wall_ms, opened.home)
         self.store_jobs = StoreJobs(self._open, self._deletions, retention, log)
         self._held_changed = trio.Event()
         register_local_calls(self.control, opened, self.annotations, wall_ms, self._on_record)

@@ -1,12 +1,9 @@
 """Checks of the system: programs, libraries, disk and clock. None of them uses the network."""
 
-import calendar
 import os
 import re
 import shutil
-import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, requires, version
@@ -20,13 +17,14 @@ from node.exits import CommandError
 from node.files.failures import load_failures
 from node.home.data_directory import Home, display
 from node.home.replica_location import replica_directory
-from node.network_spec.membership import joined_network
+from node.sessions.clock_floor import clock_behind, time_property
 from node.sessions.storage.disk_budget import budgeted_replicas, copy_bytes, shares_space
 from node.sessions.storage.replica_disk import DISK_FAILURE
 from node.store.chunks.files import ChunkFiles
 from node.store.compaction import SPARE_BYTES, has_space
-from node.text.console import format_time, size
+from node.text.console import size
 from pipeline import stores
+from pipeline.clock import wall_ms
 from pipeline.system_packages import install_command, not_installed, packages_with_need
 
 QUOTA_GB_MAX: Final = 50
@@ -35,12 +33,8 @@ PYTHON_MIN: Final = (3, 11)
 DISK_LOW_BYTES: Final = 1_000_000_000
 DISK_FULL_BYTES: Final = 100_000_000
 _TIME_SERVICES: Final = ("/usr/sbin/chronyd", "/usr/sbin/ntpd", "/usr/sbin/openntpd")
-CLOCK_S: Final = 3600
-"""How far ahead of the local clock a Tor consensus may start. Hours of error make onion services unreachable."""
 
 _NEEDED: Final = re.compile(r"([A-Za-z0-9._-]+)>=([0-9.]+)")
-_CONSENSUS: Final = re.compile(r"^valid-after (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)$", re.MULTILINE)
-_HEAD_BYTES: Final = 4096
 
 
 def python(_home: Home) -> Iterator[Finding]:
@@ -157,49 +151,18 @@ def check_disk_errors(
 
 
 def clock(home: Home) -> Iterator[Finding]:
-    """Check the clock against signed timestamps that must be in the past, and check that it is synchronised."""
-    now = time.time()
-    for what, since in _signed_times(home):
-        if now < since - CLOCK_S:
-            yield Finding(
-                "clock.behind",
-                f"the clock shows {format_time(int(now * 1000))}, which is before {what} was created: set the clock",
-                stops=True,
-            )
-            return
-    if service.BOOTED.exists() and shutil.which("timedatectl") and _time_property("NTPSynchronized") == "no":
+    """Check the clock against times that must be in the past, and check that it is synchronised."""
+    if cause := clock_behind(home, wall_ms()):
+        yield Finding("clock.behind", f"{cause}: set the clock", stops=True)
+    elif service.BOOTED.exists() and time_property("NTPSynchronized") == "no":
         # Time services conflict, so installing one would remove the one that is there.
-        has_service = _time_property("CanNTP") == "yes" or any(map(os.path.exists, _TIME_SERVICES))
+        has_service = time_property("CanNTP") == "yes" or any(map(os.path.exists, _TIME_SERVICES))
         fix = (
             "check your time service, or run `timedatectl set-ntp true`"
             if has_service
             else install_command("systemd-timesyncd")
         )
         yield Finding("clock.unsynchronised", f"the clock is not synchronised, and recordings carry its time: {fix}")
-
-
-def _time_property(name: str) -> str:
-    command = ["timedatectl", "show", "-p", name, "--value"]
-    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
-
-
-def _signed_times(home: Home) -> Iterator[tuple[str, float]]:
-    """Yield each document on this disk whose timestamp was signed elsewhere, with that time in Unix seconds."""
-    try:
-        terms = joined_network(home)
-    except CommandError:
-        terms = None  # reported by the check of the network
-    if terms is not None:
-        yield "the network file", terms.issued / 1000
-    for name in ("cached-microdesc-consensus", "cached-consensus"):
-        try:
-            with (home.tor / "data" / name).open(encoding="ascii", errors="replace") as file:
-                match = _CONSENSUS.search(file.read(_HEAD_BYTES))
-        except OSError:
-            continue
-        if match is not None:
-            parsed = time.strptime(match[1] + " UTC", "%Y-%m-%d %H:%M:%S %Z")
-            yield "tor's latest list of relays", float(calendar.timegm(parsed))
 
 
 def boot(home: Home) -> Iterator[Finding]:

@@ -37,6 +37,7 @@ from pipeline.proofs.manifest import (
     order,
     pack_heads,
 )
+from pipeline.proofs.wording import CLOCK_BEHIND
 from pipeline.stores import Interrupted
 
 if TYPE_CHECKING:
@@ -44,6 +45,8 @@ if TYPE_CHECKING:
 
 HOLDS: Final = "holds"
 WRITTEN: Final = "written"
+UNKNOWN_TIME: Final = 0
+"""The time in WRITTEN of a session that no trustworthy clock has seen yet."""
 BATCH: Final = 500
 """The number of summaries that are written in one commit."""
 
@@ -94,7 +97,19 @@ class StoreLedger:
         with suppress(MalformedError):  # `verify` reports damaged records
             if (kept := await load_one(self.store, self.session)) is not None:
                 ops.append(replace(kept, manifest_bytes=record).summary().row())
-        await self._commit(ops)
+        if has_wrong_clock(record):
+            await self.store.commit([*ops, written_row(self.session, UNKNOWN_TIME)])
+        else:
+            await self._commit(ops)
+
+
+def has_wrong_clock(signed_manifest: bytes) -> bool:
+    """Return whether a manifest says that the clock was behind when its session began."""
+    if CLOCK_BEHIND.encode() in signed_manifest:  # decoding is slow
+        with suppress(MalformedError):
+            incidents = unpack(Manifest, unpack(Signed, signed_manifest).body).incidents
+            return any(incident.what == CLOCK_BEHIND for incident in incidents)
+    return False
 
 
 def written_row(session: SessionId, at: int) -> Put:

@@ -201,6 +201,7 @@ CLOCK_FORWARD: Final = _Template(
     "the wall clock was set forward by {tenths} s; the session's times go on from its opening"
 )
 CLOCK_BACK: Final = _Template("the wall clock was set back by {tenths} s; the session's times go on from its opening")
+CLOCK_BEHIND: Final = _fixed("the wall clock was behind at the opening, so the session took place later than it says")
 CLOCK_AGAIN: Final = _fixed("the wall clock was set again; only the audit trail lists this change and later ones")
 LINK_CAVEAT: Final = "the owner served the page that made this key, so its signatures prove nothing against the guest"
 LINK_GUEST: Final = _Template("guest {key} came by link: " + LINK_CAVEAT)

@@ -63,12 +63,12 @@ def load_link_guests(folder: Path) -> tuple[NodeId, ...]:
 
 
 def save_notes(folder: Path, notes: Sequence[Note]) -> None:
-    """Write what the manifest must say about the guests besides their keys. Raises OSError."""
-    replace(folder / NOTES_NAME, encode([to_value(note) for note in notes]))
+    """Add to what the manifest must say about the guests and the clock. Raises OSError or MalformedError."""
+    replace(folder / NOTES_NAME, encode([to_value(note) for note in dict.fromkeys([*load_notes(folder), *notes])]))
 
 
 def load_notes(folder: Path) -> tuple[Incident, ...]:
-    """Read the notes about the guests. Raises MalformedError if the file is damaged."""
+    """Read the saved notes. Raises MalformedError if the file is damaged."""
     try:
         decoded = decode((folder / NOTES_NAME).read_bytes())
     except FileNotFoundError:

@@ -49,8 +49,8 @@ class ReplicaDiskFeature:
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Check the disk before any space is offered, and keep checking it. The host must be running."""
-        await self._upkeep.check()
         tasks.keep("replica disk", self._upkeep.watch)
+        await self._upkeep.has_verdict.wait()
         tasks.keep("replica files", self._upkeep.maintain)
 
 
@@ -81,7 +81,7 @@ class DeletionFeature:
         now = context.host.clock.now
         self._hearing = context.storage.devices.hearing
         deletions = SessionDeleter(context.opened.library, context.annotations, now, self._hearing)
-        retention = Retention(deletions, lambda: context.opened.config.retention_s, now)
+        retention = Retention(deletions, lambda: context.opened.config.retention_s, now, context.opened.home)
         self._worker = DeletionWorker(context.host, deletions, context.replication, context.log)
         self.jobs = StoreJobs(context.sessions.open, deletions, retention, context.log, self._worker.wake)
         DeletionApi(deletions, self._worker.wake).register(context.control)

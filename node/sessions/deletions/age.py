@@ -2,9 +2,11 @@
 
 A machine without a real-time clock may start recording before its date is set, and the session's times continue from
 that start. Two facts correct them: the clock changes that the manifest lists, and the time at which the recorder last
-stored a record (node/sessions/records).
+stored a record (node/sessions/records). If the clock was known to be behind, neither may be right, so the age counts
+from when a trustworthy clock first saw the session.
 """
 
+import calendar
 import re
 from collections.abc import Iterator
 from itertools import takewhile
@@ -13,15 +15,15 @@ from typing import Final, NamedTuple
 from consensus.encoding import MalformedError
 from consensus.records import unpack
 from node.sessions.deletions.queries import DELETIONS, DUE
-from node.sessions.records import HOLDS, WRITTEN, all_summary_rows, sessions_in
+from node.sessions.records import HOLDS, UNKNOWN_TIME, WRITTEN, all_summary_rows, has_wrong_clock, sessions_in
 from node.store.reading import Reader
 from pipeline.proofs.manifest import Closer, Manifest, Signed
 
 NOTICE_MS: Final = 86_400_000
 _LATE_WRITE_MS: Final = 86_400_000
 """A record may be stored this long after the session's end without suggesting a wrong clock."""
-_UNSET_CLOCK_MS: Final = 10**12
-"""A time in 2001. Clocks that were never set start in 1970 or 2000."""
+FIRST_RELEASE_MS: Final = calendar.timegm((2026, 11, 1, 0, 0, 0)) * 1000
+"""No session is older than Lucid. Releases up to 0.7.0 did not notice a clock that was behind."""
 _CLOCK_SET: Final = re.compile(r"the wall clock was set (?:(forward|back) by (\d+\.\d) s|again);")
 """The incident that recorders sign (node/sessions/recording/recorder)."""
 
@@ -32,6 +34,8 @@ class SessionEnd(NamedTuple):
     at: int
     is_certain: bool
     """False if the manifest may lack a clock change and no usable write time is stored."""
+    awaits_clock: bool = False
+    """Whether the times are known to be too early, and no trustworthy clock has seen the session yet."""
 
 
 def session_end(signed_manifest: bytes | None, written: bytes | None) -> SessionEnd | None:
@@ -47,7 +51,10 @@ def session_end(signed_manifest: bytes | None, written: bytes | None) -> Session
     lists_all = manifest.closer is not Closer.IDENTITY and all(change[1] for change in changes)
     written_at = int.from_bytes(written or b"", "big")
     at = max(manifest.ended, manifest.ended + round(behind_s * 1000), written_at - _LATE_WRITE_MS)
-    return SessionEnd(at, written_at > _UNSET_CLOCK_MS or (lists_all and at > _UNSET_CLOCK_MS))
+    if has_wrong_clock(signed_manifest):
+        return SessionEnd(max(at, written_at), is_certain=True, awaits_clock=written_at == UNKNOWN_TIME)
+    is_certain = written_at > FIRST_RELEASE_MS or (lists_all and at > FIRST_RELEASE_MS)
+    return SessionEnd(at, is_certain, awaits_clock=max(at, written_at) < FIRST_RELEASE_MS)
 
 
 def notice_row(now: int, age_ms: int) -> bytes:
@@ -69,5 +76,5 @@ def overdue_sessions(reader: Reader, age_ms: int, now: int) -> Iterator[bytes]:
     for _, session, _ in takewhile(lambda row: row[0] + age_ms <= now, all_summary_rows(reader)):
         if session not in exempt:
             end = session_end(reader.get("manifests", (session,)), reader.get(WRITTEN, (session,)))
-            if end is not None and end.at + age_ms <= now:
+            if end is not None and not end.awaits_clock and end.at + age_ms <= now:
                 yield session

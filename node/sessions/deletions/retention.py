@@ -9,9 +9,9 @@ session regardless of its age, and so does an archive that is still waiting for 
 check its copy once more. A paired device first tries to hear the holds of the others.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Final, NamedTuple, cast
 
 import trio
 
@@ -19,14 +19,18 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import unpack
 from node.exits import CheckFailedError
+from node.home.data_directory import Home
 from node.sessions import summaries
+from node.sessions.clock_floor import clock_behind
 from node.sessions.deletions.age import NOTICE_MS, notice_row, notice_start, session_end
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import DELETIONS, DUE
-from node.sessions.records import HOLDS, WRITTEN, Row, written_row
+from node.sessions.records import HOLDS, UNKNOWN_TIME, WRITTEN, Row, written_row
 from node.store import Delete, Put
 from pipeline.proofs.deletion import Cause
 from pipeline.proofs.wording import EXPIRED
+
+_UNDATED: Final = UNKNOWN_TIME.to_bytes(8, "big")
 
 
 class RetentionResult(NamedTuple):
@@ -38,9 +42,19 @@ class RetentionResult(NamedTuple):
 
 
 class Retention:
-    """The retention policy of an open data directory. `setting` returns the maximum age in seconds (0: none)."""
+    """The retention policy of an open data directory. `setting` returns the maximum age in seconds (0: none).
 
-    def __init__(self, deletions: SessionDeleter, setting: Callable[[], float], now: Callable[[], Millis]) -> None:
+    With `home`, the clock is checked against it before it dates a session.
+    """
+
+    def __init__(
+        self,
+        deletions: SessionDeleter,
+        setting: Callable[[], float],
+        now: Callable[[], Millis],
+        home: Home | None = None,
+    ) -> None:
+        self._home = home
         self._deletions = deletions
         self._setting = setting
         self._now = now
@@ -58,6 +72,7 @@ class Retention:
         store = self._deletions.library.store
         undelivered = await trio.to_thread.run_sync(self._deletions.library.links.undelivered)
         age = round(self._setting() * 1000)
+        await self._date([cast(bytes, key[0]) async for key, row in store.scan(WRITTEN) if row == _UNDATED])
         result = RetentionResult([], [])
         due = set[SessionId]()
         if age:
@@ -77,6 +92,14 @@ class Retention:
             await store.commit(over)
         return result
 
+    async def _date(self, sessions: Sequence[bytes]) -> None:
+        """Count the age of sessions from now, unless the clock is still behind."""
+        now = self._now()
+        if not sessions:
+            return
+        if self._home is None or await trio.to_thread.run_sync(clock_behind, self._home, now) is None:
+            await self._deletions.library.store.commit([written_row(SessionId(session), now) for session in sessions])
+
     async def _process_due(self, session: SessionId, age: int, result: RetentionResult) -> None:
         store = self._deletions.library.store
         now = self._now()
@@ -93,7 +116,7 @@ class Retention:
                 result.deleted.append(session)
 
     async def _end_time(self, session: SessionId) -> int | None:
-        """Return the time from which a session's age counts, or None if it is not closed.
+        """Return the time from which a session's age counts, or None if it is not closed or has no true date yet.
 
         If its records cannot rule out a wrong clock, the time of its files is the only evidence left. That is stored
         once, and can only postpone the deletion.
@@ -105,6 +128,9 @@ class Retention:
             row = written_row(session, await self._last_write_time(session))
             await store.commit([row])
             end = session_end(manifest, row.value)
+        if end is not None and end.awaits_clock:
+            await self._date([session])
+            return None
         return None if end is None else end.at
 
     async def _last_write_time(self, session: SessionId) -> int:

@@ -17,6 +17,7 @@ from node.files.failures import reporting_failure
 from node.home.data_directory import Home, display
 from node.network_spec.membership import network_in
 from node.runtime.calendar_waits import wait_period
+from node.sessions.clock_floor import clock_behind
 from node.sessions.library import CLEANUP, CLEANUP_FAILED
 from node.sessions.local import LocalSessions
 from node.sessions.open_home import open_for_writing
@@ -36,10 +37,11 @@ from node.text.request_fields import check_type
 from node.wallet.passphrases import require_own_keys
 from node.wallet.vault import Secrets
 from pipeline import durable
-from pipeline.proofs.manifest import Manifest, Note, Opening
+from pipeline.proofs.manifest import Manifest, Note, Opening, new_note
 from pipeline.proofs.policy import POLICY_FILE, Policy, policy_incidents, sign_policy
+from pipeline.proofs.wording import CLOCK_BEHIND
 from pipeline.sealing.chunk import Bounds
-from pipeline.sealing.participants import remove_session_files
+from pipeline.sealing.participants import remove_session_files, save_notes
 from pipeline.session import SessionStorage
 from pipeline.sources.activity.audit_programs import EventSink, poll_programs
 from pipeline.stores import Ledger
@@ -224,6 +226,7 @@ class _Recording:
                 recorder.stop.set()
 
         with recording_lock(folder):
+            await self._note_suspect_clock(opening, folder)
             if source.policy is not None:
                 signed = sign_policy(source.policy, self.secrets.identity, opening.network)
                 durable.replace(folder / POLICY_FILE, signed)
@@ -250,6 +253,14 @@ class _Recording:
         if failures:
             raise failures[0]
         return manifest
+
+    async def _note_suspect_clock(self, opening: Opening, folder: Path) -> None:
+        """Warn about a clock that is behind, and have the manifest say so, also after a crash."""
+        if cause := await trio.to_thread.run_sync(clock_behind, self.home, opening.started):
+            self.observer.warn(f"{cause}, so this recording gets a wrong time: set the clock")
+            note = new_note(opening.started, CLOCK_BEHIND)
+            await trio.to_thread.run_sync(save_notes, folder, [note])
+            self.recorder.notes.append(note)
 
     async def _stop_after(self, seconds: float, source: RecordingInput) -> None:
         if source.can_pause and not self.recorder.awaits_guest:  # a guest may never come

@@ -149,7 +149,7 @@ async def _apply_retention(opened: OpenHome) -> tuple[list[SessionId], list[Sess
 
     deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, opened.secrets), wall_ms)
     await deletions.finish()
-    result = await Retention(deletions, lambda: opened.config.retention_s, wall_ms).apply()
+    result = await Retention(deletions, lambda: opened.config.retention_s, wall_ms, opened.home).apply()
     if result.deleted:
         await opened.remove_offloaded()
     return result

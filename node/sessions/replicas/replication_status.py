@@ -10,9 +10,9 @@ standing   "wanted"                       CopiesWanted (node/sessions/replicas/p
 The daemon maintains them (review.py). They are derived: a session without a row is simply read.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from consensus.encoding import encode
 from consensus.flat_records import unpack_flat
@@ -26,7 +26,7 @@ from node.sessions import summaries
 from node.sessions.calls import ReplicationSummary
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.received.rows import RECEIVED
-from node.sessions.records import RowSource, load, newest
+from node.sessions.records import WRITTEN, RowSource, has_wrong_clock, load, newest
 from node.sessions.replicas.placement import DOSSIERS, STANDING, Placement, read_copies_wanted
 from node.store import Delete, Key, Put
 
@@ -98,7 +98,7 @@ def read_totals(reader: RowSource) -> ReplicationSummary:
     totals = read_standing(reader.get(STANDING, TOTALS))
     has_custodies = any(True for _ in reader.scan(CUSTODIES, ("at",), limit=1))
     wanted = read_copies_wanted(reader.get).copies
-    owed_since = list[int]()
+    owed = list[tuple[int, bytes]]()
 
     def copies(chunk: Digest) -> int:
         row = reader.get(CUSTODIES, ("at", chunk)) if has_custodies else None
@@ -113,9 +113,25 @@ def read_totals(reader: RowSource) -> ReplicationSummary:
         old = reader.get(STANDING, ("session", summary.started, summary.session)) if totals.sessions else None
         totals = totals.replacing(read_standing(old), new)
         recounted.add(summary.session)
-        owed_since += [summary.started] if new.replicas_owed else []
-    stored = (int(key[1]) for key, _ in reader.scan(STANDING, ("owed",)) if key[2] not in recounted)
-    return totals.to_json(min([*owed_since, *islice(stored, 1)], default=0), wanted)
+        owed += [(summary.started, summary.session)] if new.replicas_owed else []
+    stored = (owed_session(key) for key, _ in reader.scan(STANDING, ("owed",)) if key[2] not in recounted)
+    return totals.to_json(oldest_start([*owed, *islice(stored, RECENT)], reader.get), wanted)
+
+
+def owed_session(key: Key) -> tuple[int, bytes]:
+    """Return the start and the ID of the session that an "owed" row names."""
+    return int(key[1]), cast(bytes, key[2])
+
+
+def oldest_start(sessions: Iterable[tuple[int, bytes]], get: Callable[[str, Key], bytes | None]) -> int:
+    """Return the earliest start of some sessions, or 0. One with a wrong clock counts from when it was first dated."""
+    times = []
+    for started, session in sorted(sessions):
+        if not has_wrong_clock(get("manifests", (session,)) or b""):
+            times.append(started)
+            break
+        times.append(int.from_bytes(get(WRITTEN, (session,)) or b"", "big"))
+    return min(filter(None, times), default=0)
 
 
 def has_one_copy(reader: RowSource, started: int, session: bytes) -> bool:

@@ -122,8 +122,11 @@ class SessionReview:
         if len(self._changed) <= FRESH and (self._changed or self._lock.locked()):
             for _ in range(FRESH // BATCH):
                 await self._review_batch()
-        oldest = self._store.peek_rows(STANDING, ("owed",), None, 1)
-        counts = self._totals.to_json(int(oldest[0][0][1]) if oldest else 0, self._wanted.copies)
+        owed = self._store.peek_rows(STANDING, ("owed",), None, replication_status.RECENT)
+        since = replication_status.oldest_start(
+            (replication_status.owed_session(key) for key, _ in owed), self._store.peek
+        )
+        counts = self._totals.to_json(since, self._wanted.copies)
         return {**counts, "sessions": self._store.count(summaries.TABLE)} if self._changed else counts
 
     async def run(self) -> None:
