@@ -395,7 +395,8 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "replicas.disk": Advice(
             "The disk on which you store other members' recordings is unplugged or not working.",
-            "Plug it in again, and Lucid resumes automatically. If it is broken, the details say how to use another.",
+            "Plug it in again. Lucid resumes once it is mounted, which the service does if `/etc/fstab` lists it. "
+            "If it is broken, the details say how to use another.",
             "/settings",
             at_risk=True,
         ),
@@ -593,6 +594,10 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "service.outdated": Advice(
             "The service must be installed again, or some backups and other features will fail.", _RUN_COMMAND
+        ),
+        "service.tpm": Advice(
+            "Whoever takes this computer's disk may be able to unlock your keys without its security chip (TPM).",
+            _RUN_COMMAND,
         ),
         "service.disk_pinned": Advice(
             "The service cannot follow backup disks that take turns at a folder in a home directory.",

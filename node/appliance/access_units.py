@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.appliance import service
+from node.appliance import service, tpm_binding
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CREDENTIAL, FIREWALL, Service, alert_memory, quote_value
 from node.exits import UnavailableError, UsageError, explain_os_errors
@@ -317,6 +317,7 @@ def uninstall() -> bool:
             service.run("systemctl", "disable", "--now", path.name)
     for path in (*units, SEALED, POLKIT_RULE, NEEDRESTART):
         durable.remove(path)
+    tpm_binding.note_binding(SEALED, is_bound=False)
     if units:
         service.run("systemctl", "daemon-reload")
     return bool(units)

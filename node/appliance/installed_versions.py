@@ -112,6 +112,8 @@ class Versions:
         self.offline = path / "offline"
         """Exists if the latest trial failed only for lack of a connection. Older versions must be able to read the
         state, so it cannot get a field for this."""
+        self.units_version = path / "units"
+        """Names the version for which the systemd units were last written."""
         self._all = path / "versions"
         self._state = path / "state"
         self._copy = path / "state.copy"

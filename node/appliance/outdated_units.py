@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Final
 
 from node.alerts.findings import Finding
-from node.appliance import access_units, firewall, service
+from node.appliance import access_units, firewall, recovery, replugging, service, tpm_binding
 from node.appliance.granted_paths import grant_for, written_folders
 from node.appliance.unit import Service, is_hidden, quote_value, unit
 from node.backup_destinations.registry import all_destinations
 from node.exits import CommandError, explain_os_errors
 from node.home.data_directory import Home
+from node.home.mounts import absent_automount
 from node.text.console import shell_word
 from pipeline import durable
 
@@ -37,6 +38,25 @@ def check_units(home: Home) -> Iterator[Finding]:
         if listener and _differs(access_units.ACCESS_UNIT, access_units.listener_unit(listener)):
             remedy = f"run `sudo lucid-node access on --home {shell_word(real.path)}`"
             yield Finding("service.outdated", f"the unit of unattended access is from another release: {remedy}")
+    yield from check_tpm_binding(real)
+
+
+def check_tpm_binding(home: Home) -> Iterator[Finding]:
+    """Report the copies of the passphrase that open without the TPM, although the vault is sealed to it."""
+    if not os.path.exists(home.tpm):
+        return
+    real = Home(home.path.resolve())
+    for file, credential, command in (
+        (service.UNIT, service.SEALED, reinstall_command(real)),
+        (access_units.ACCESS_UNIT, access_units.SEALED, f"`sudo lucid-node access on --home {shell_word(real.path)}`"),
+    ):
+        is_stored = service.served_home(file) == real.path and "\nLoadCredentialEncrypted=" in _text(file)
+        if is_stored and tpm_binding.may_be_unbound(credential):
+            problem = f"the passphrase that {file.name} stores may open without the TPM, from the disk alone"
+            yield Finding("service.tpm", f"{problem}: run {command}")
+    if service.served_home() == real.path and os.path.exists(recovery.GENERATED):
+        remedy = f"once you have it in the recovery kit, run `sudo shred -u {shell_word(recovery.GENERATED)}`"
+        yield Finding("service.tpm", f"{recovery.GENERATED} has the passphrase without the TPM's protection: {remedy}")
 
 
 def reinstall_command(home: Home) -> str:
@@ -74,6 +94,8 @@ def refresh_units() -> None:
         if wanted := _wanted(file, home):
             with explain_os_errors(f"cannot write {file}"):
                 durable.replace(file, text_of(wanted).encode(), 0o644)
+                if file == service.UNIT:
+                    service.prepare_system(wanted)
                 if file == service.UNIT and firewall.UNIT.exists():
                     firewall.install(wanted, home.config().tor_bridges)
             service.run("systemctl", "daemon-reload")
@@ -93,9 +115,11 @@ def _problems(home: Home, wanted: Service) -> Iterator[str]:
         yield "the service's unit is from another release or for other settings, so some features may fail"
     for folder in sorted(written_folders(home, home.config())):
         # The mount point of an absent disk is only a guess.
-        needed = grant_for(home, folder) if os.path.exists(folder) else folder
+        needed = grant_for(home, folder) if absent_automount(folder) or os.path.exists(folder) else folder
         if not _is_granted(needed, _WRITABLE):
             yield f"the service has not been given {needed}, so it cannot reliably write there"
+    if any(_text(file) != text for file, text in replugging.wanted_drop_ins(wanted, service.UNIT.parent).items()):
+        yield "a disk of the service would not be mounted when it is plugged in again"
     for file in filter(is_hidden, wanted.reads):
         if not _is_granted(file, f"BindReadOnlyPaths|{_WRITABLE}"):
             yield f"the service cannot read {file}"

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypedDict
 
 import consensus
+from node.appliance import replugging, tor_account, tpm_binding
 from node.appliance.granted_paths import awaited_folders, backup_locations, grant_for, read_files, written_folders
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, is_hidden, unit
@@ -113,9 +114,7 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     real = Home(home.path.resolve())
     who = account(real, user)
     needed, control = reach(real)
-    # On Debian a dedicated group may access tor's control socket. Never add the group root.
-    group = control.stat().st_gid if control is not None and control.exists() else 0
-    groups = (grp.getgrgid(group).gr_name,) if group else ()
+    group = tor_account.socket_group(control)
     # The service needs the virtual environment, its base Python, and the checkout if the install is editable.
     needs = {Path(sys.prefix), Path(sys.base_prefix), Path(consensus.__file__ or "").parent.parent}
     command: tuple[str, ...] = tuple(python_command("node"))
@@ -139,12 +138,13 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
         tuple(sorted(needs)),
         needed,
         credential,
-        groups,
+        (group,) if group else (),
         writes=tuple(sorted(writes)),
         reads=tuple(sorted(read_files(real, config))),
         parts=tuple(sorted(parts)),
         is_standalone=is_standalone,
         awaited=tuple(sorted(awaited_folders(real, config))),
+        tor_group="" if config.tor_mode == "managed" else tor_account.tor_group(control),
     )
 
 
@@ -182,6 +182,7 @@ def install(service: Service, passphrase: bytes | None) -> None:
         )
     text = unit(service)
     try:
+        prepare_system(service)
         if passphrase is not None and service.credential is not None:
             seal_credential(service.credential, passphrase, Home(service.home))
         durable.replace(UNIT.with_name(CLOCK), CLOCK_UNIT.encode(), 0o644)
@@ -194,15 +195,34 @@ def install(service: Service, passphrase: bytes | None) -> None:
     run("systemctl", "--no-block", "restart", NAME)
 
 
+def prepare_system(service: Service | None) -> None:
+    """Set up what a service needs from systemd and from tor, or with None remove that. Raises OSError."""
+    tor_account.set_apparmor_rule(service is not None and bool(service.tor_group))
+    replugging.replace_drop_ins(replugging.wanted_drop_ins(service, UNIT.parent) if service else {}, UNIT.parent)
+
+
 def seal_credential(file: Path, passphrase: bytes, home: Home) -> None:
     """Store a passphrase so that only root on this machine can decrypt it. Raises OSError or UnavailableError.
 
     A firmware update changes the boot state and may clear the TPM, so they count only after `keys seal-tpm`.
     """
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    binding = "--tpm2-pcrs=7" if home.tpm.exists() else "--with-key=host"
-    sealed = run("systemd-creds", "encrypt", binding, f"--name={CREDENTIAL}", "-", "-", typed=passphrase + b"\n")
+    is_bound = home.tpm.exists()
+    # Left to choose, systemd silently does without the TPM on a machine that has no UEFI.
+    binding = ("--with-key=host+tpm2", "--tpm2-pcrs=7") if is_bound else ("--with-key=host",)
+    name = f"--name={CREDENTIAL}"
+    sealed = run("systemd-creds", "encrypt", *binding, name, "-", "-", typed=passphrase + b"\n")
+    if is_bound:
+        if tpm_binding.opens_without_tpm(sealed):
+            raise UnavailableError(
+                "systemd did not bind the passphrase to the TPM: see `systemd-creds has-tpm2`, "
+                "or do without the TPM by running `lucid-node keys seal-tpm --remove`"
+            )
+        run("systemd-creds", "decrypt", name, "-", os.devnull, typed=sealed.encode())
+    else:
+        tpm_binding.note_binding(file, is_bound=False)
     durable.replace(file, sealed.encode(), 0o600)
+    tpm_binding.note_binding(file, is_bound=is_bound)
 
 
 def served_home(installed: Path | None = None) -> Path | None:
@@ -227,6 +247,8 @@ def uninstall() -> bool:
     durable.remove(UNIT)
     durable.remove(UNIT.with_name(CLOCK))
     durable.remove(SEALED)
+    tpm_binding.note_binding(SEALED, is_bound=False)
+    prepare_system(None)
     if there:
         run("systemctl", "daemon-reload")
     return there

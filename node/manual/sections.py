@@ -210,7 +210,7 @@ FINDINGS: Final = _by_name(
         "reference/keys.md#export-and-test": "drill",
         "reference/keys.md#change-the-passphrase": "vault.plaintext",
         "reference/keys.md#reconnect-after-a-rotation": "devices",
-        "reference/keys.md#unlock-the-vault-with-a-tpm": "vault.tpm",
+        "reference/keys.md#unlock-the-vault-with-a-tpm": "service.tpm, vault.tpm",
         "reference/backups.md#make-a-backup": "backup.no_recordings",
         "reference/backups.md#automatic-backups": "backup.late",
         "reference/backups.md#destinations": "backup.disk_away",

@@ -83,7 +83,11 @@ class UpdateControl:
     def run(self, progress: WheelProgress, healthy_s: float = HEALTHY_S) -> UpdateStatus:
         """Install a release that is due, or roll back."""
         with self._versions.lock():
-            self._updater(self._health_check(healthy_s)).run(wall_ms(), progress)
+            try:
+                self._updater(self._health_check(healthy_s)).run(wall_ms(), progress)
+            finally:  # also if no release can be fetched
+                if can_manage_units():
+                    systemd_units.refresh_node_units(self._versions, self._home)
         return update_status(self._home, self._versions)
 
     def request(self, version: str | None, progress: WheelProgress, on_wait: Callable[[], None]) -> UpdateStatus:

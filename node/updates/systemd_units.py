@@ -10,14 +10,16 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from node.appliance import firewall, service
+from node.appliance import access_units, firewall, service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import Reach, network, quote_value
 from node.exits import UnavailableError, reason
 from node.home.data_directory import Home
 from node.net.endpoints import Endpoint
 from node.runtime.log import EventLog
+from node.sessions.recording.journal_lock import is_recording
 from pipeline import durable
+from pipeline.programs import python_command
 
 NAME: Final = "lucid-update"
 UNITS: Final = Path("/etc/systemd/system")
@@ -124,6 +126,28 @@ def run_at_boot(is_needed: bool) -> None:
             service.run("systemctl", "disable", updater)
     except (UnavailableError, OSError) as error:  # the timer still starts it, so the update can go ahead
         EventLog().warning("update.boot_start", reason=str(error))
+
+
+def refresh_node_units(versions: Versions, home: Home) -> None:
+    """Bring the units of the node up to date, once for each version that has passed its health check.
+
+    The updater may not write them, so systemd runs that version's program. The restart waits for recordings to end.
+    """
+    running = versions.running
+    done = versions.units_version.read_text(encoding="utf-8") if versions.units_version.exists() else ""
+    if running in {"", done} or versions.state().trial or any(map(is_recording, home.journals.directories())):
+        return
+    files = (service.UNIT, access_units.ACCESS_UNIT)
+    upgrade = python_command("node.access.desktops.unit_upgrade")[1:]
+    try:
+        before = {file: file.read_bytes() for file in files if file.exists()}
+        service.run("systemd-run", "--wait", "--collect", "--quiet", str(versions.current / "bin" / "python"), *upgrade)
+        for file, text in before.items():
+            if file.read_bytes() != text:
+                service.run("systemctl", "--no-block", "try-restart", file.name)
+        durable.replace(versions.units_version, running.encode(), 0o644)
+    except (UnavailableError, OSError) as error:  # the next run tries again, and `doctor` reports an outdated unit
+        EventLog().warning("update.units", reason=str(error))
 
 
 def uninstall() -> None:

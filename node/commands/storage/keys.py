@@ -9,6 +9,7 @@ from pathlib import Path
 
 from consensus.ids import NodeId
 from node.appliance import recovery
+from node.appliance.outdated_units import check_tpm_binding
 from node.backup.passphrase import replace_passphrase
 from node.commands.backups.reminders import describe_login_start
 from node.commands.money.key_stakes import print_key_stakes
@@ -260,6 +261,8 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
             "The vault now unlocks automatically on this machine, as long as its boot configuration does not change."
         )
         console.say("Keep the passphrase: you need it on other machines, and on this one after a firmware update.")
+        for finding in check_tpm_binding(home):
+            console.warn(finding.mend)
     console.result({"sealed": True})
     return DONE
 

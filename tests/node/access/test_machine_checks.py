@@ -67,16 +67,6 @@ def test_automatic_suspend_is_noticed(target, systemd, timeout, cause, install, 
     assert sleep.suspend_warning().partition(" ")[0] == cause
 
 
-def test_credential_depends_on_the_firmware_only_by_choice(tmp_path, install):
-    install("systemd-creds", 'cat >/dev/null; printf %s "$2"')
-    home, file = new_home(tmp_path / "home"), tmp_path / "credential"
-    service.seal_credential(file, b"phrase", home)
-    assert file.read_text() == "--with-key=host"
-    home.tpm.touch()
-    service.seal_credential(file, b"phrase", home)
-    assert file.read_text() == "--tpm2-pcrs=7"
-
-
 def test_programs_in_a_container_do_not_hide_the_login(tmp_path, monkeypatch):
     monkeypatch.setattr("node.access.desktops.login_desktop.is_alive", bool)
     monkeypatch.setattr("node.access.desktops.login_desktop.is_guest_process", lambda _pid: False)

@@ -1,0 +1,113 @@
+"""What the service sets up beside its unit. tests/system/test_whole_machine.py has the real counterparts."""
+
+import base64
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from node.appliance import recovery, service, tor_account
+from node.appliance import unit as units
+from node.appliance.installed_versions import Versions
+from node.appliance.outdated_units import check_tpm_binding, check_units
+from node.exits import UnavailableError
+from node.home import mounts
+from node.home.data_directory import Home
+from node.updates.systemd_units import refresh_node_units
+
+pytestmark = pytest.mark.component
+
+HOST_KEY, HOST_AND_TPM = "5a1c6a86df9d4096b1d5a65e0862f19a", "93a894094874449090caf2fc93cab553"
+
+
+@pytest.fixture
+def served(home, tmp_path, monkeypatch):
+    monkeypatch.setattr(units, "EMPTIED", ())
+    monkeypatch.setattr(service, "run", Mock())
+    monkeypatch.setattr(service, "UNIT", tmp_path / "node.service")
+    monkeypatch.setattr(service, "SEALED", tmp_path / "credentials" / "node.passphrase")
+    monkeypatch.setattr(recovery, "GENERATED", tmp_path / "generated")
+    monkeypatch.setattr(tor_account, "PROFILE", tmp_path / "system_tor")
+    monkeypatch.setattr(mounts, "FSTAB", tmp_path / "fstab")
+    service.UNIT.write_text(units.unit(service.describe_service(Home(home), "daemon", closed=True)))
+    return Home(home)
+
+
+def seal(home, kind):
+    service.run.reset_mock()
+    service.run.return_value = base64.encodebytes(bytes.fromhex(kind) + bytes(99)).decode()
+    service.seal_credential(service.SEALED, b"phrase", home)
+    return service.run.call_args_list[0].args
+
+
+def test_passphrase_is_bound_to_the_tpm_by_choice_or_not_stored(served):
+    assert "--with-key=host" in seal(served, HOST_KEY)
+    assert not [*check_tpm_binding(served)]
+    served.tpm.touch()
+    unbound = service.SEALED.read_text()
+    with pytest.raises(UnavailableError, match="did not bind"):
+        seal(served, HOST_KEY)
+    assert service.SEALED.read_text() == unbound
+    (finding,) = check_tpm_binding(served)
+    assert finding.mend.endswith(f"`sudo lucid-node service install --home {served.path}`")
+    assert {"--with-key=host+tpm2", "--tpm2-pcrs=7"} <= {*seal(served, HOST_AND_TPM)}
+    assert not [*check_tpm_binding(served)]
+    service.SEALED.unlink()  # as unreadable as it is for the node's user
+    assert not [*check_tpm_binding(served)]
+    recovery.GENERATED.touch()
+    assert ["shred" in finding.mend for finding in check_tpm_binding(served)] == [True]
+
+
+def test_disks_are_mounted_when_plugged_in(served, tmp_path):
+    mounts.FSTAB.write_text(
+        "LABEL=My\\040disk /mnt/usb-1 ext4 nofail\nUUID=1 /mnt/other ext4 nofail\n/dev/sdc1 /mnt/hand ext4 noauto\n"
+    )
+    served.write_settings({"replicas_at": "/mnt/usb-1/lucid", "backup_to": "/mnt/hand/lucid"})
+    assert "plugged in again" in next(check_units(served)).mend
+    service.prepare_system(service.describe_service(served, "daemon", closed=True))
+    (drop_in,) = tmp_path.glob("*.device.d/*")
+    assert drop_in.parent.name == r"dev-disk-by\x2dlabel-My\x5cx20disk.device.d"  # as systemd-escape prints it
+    assert drop_in.read_text().endswith("Wants=mnt-usb\\x2d1.mount\n")
+    assert "plugged in again" not in next(check_units(served)).mend
+    service.prepare_system(None)
+    assert not [*tmp_path.glob("*.device.d")]
+
+
+def test_rule_for_tor_comes_and_goes_beside_the_administrators(served, tmp_path, monkeypatch):
+    monkeypatch.setattr("subprocess.run", reload := Mock())
+    tor_account.PROFILE.touch()
+    (tmp_path / "local").mkdir()
+    (local := tmp_path / "local" / "system_tor").write_text("/srv/onion/** r,")
+    node = replace(service.describe_service(served, "daemon", closed=True), tor_group="debian-tor")
+    for _ in range(2):
+        service.prepare_system(node)
+    assert [line.split()[0] for line in local.read_text().splitlines()] == [
+        "/srv/onion/**",
+        "/run/lucid-node-tor/*.socket",
+    ]
+    assert '--mode=2710 --owner="daemon" --group="debian-tor" /run/lucid-node-tor\n' in units.unit(node)
+    service.prepare_system(None)
+    assert (local.read_text(), reload.call_count) == ("/srv/onion/** r,\n", 2)
+
+
+def test_group_of_a_stopped_tor_is_kept(monkeypatch):
+    monkeypatch.setattr(tor_account, "_ACCOUNTS", ("nobody-has-this-name", "daemon"))
+    assert tor_account.socket_group(Path("/run/tor/absent")) == "daemon"
+    assert tor_account.socket_group(Path("/srv/absent")) == ""
+
+
+def test_updater_refreshes_the_units_once_for_each_version(served, tmp_path):
+    def run(program, *words):
+        calls.append(program)
+        if program == "systemd-run":
+            assert f"{versions.current}/bin/python" in words
+            service.UNIT.write_text("new")
+
+    (tmp_path / "opt").mkdir()
+    versions, calls = Versions(tmp_path / "opt"), []
+    service.run.side_effect = run
+    for version in ("0.8.0", "0.8.0", "0.8.1"):
+        versions.point(versions.current, version)
+        refresh_node_units(versions, served)
+    assert calls == ["systemd-run", "systemctl", "systemd-run"]
