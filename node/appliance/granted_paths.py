@@ -32,13 +32,25 @@ def backup_locations(home: Home) -> list[str]:
 
 def written_folders(home: Home, config: Config) -> set[Path]:
     """Return the directories that the daemon writes to. It starts without them, so that it can report their disks."""
-    return awaited_folders(home, config) | _directories(
+    return _configured_folders(home, config) | _directories(
         home, [*backup_locations(home), *(link.location for link in ArchiveLinks(home.archive).all())]
     )
 
 
 def awaited_folders(home: Home, config: Config) -> set[Path]:
-    """Return those whose disks the start waits for. Waiting for a backup disk that is away would only delay it."""
+    """Return those whose disks the start waits for. Waiting for a backup disk that is away would only delay it.
+
+    An automount needs no wait, because the first look mounts it.
+    """
+    return {path for path in _configured_folders(home, config) if _automount_of(path) is None}
+
+
+def _automount_of(path: Path) -> Path | None:
+    automounts = (each.point for each in mounts.configured_mounts() if "x-systemd.automount" in each.options)
+    return next(filter(path.is_relative_to, automounts), None)
+
+
+def _configured_folders(home: Home, config: Config) -> set[Path]:
     settings = (config.backup_to, config.store_chunks_to, os.path.dirname(config.alerts_file))
     folders = {_resolved(folder) for folder in replica_directories(home)} | _directories(home, settings)
     return {folder for folder in folders if folder != home.replicas or os.path.ismount(folder)}
@@ -70,6 +82,9 @@ def read_files(home: Home, config: Config) -> set[Path]:
 
 def grant_for(home: Home, folder: Path) -> Path:
     """Return the path that makes a directory writable, whichever disk is mounted there and whenever."""
+    if (automount := _automount_of(folder)) is not None and not home.path.is_relative_to(automount.parent):
+        # To grant the point itself, systemd would trigger it, and the start would wait for an absent disk.
+        return automount if is_hidden(automount) else automount.parent
     if (away := mounts.absent_automount(folder)) is not None:
         return away
     for media in mounts.REMOVABLE_MEDIA:

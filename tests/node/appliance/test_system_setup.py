@@ -74,6 +74,15 @@ def test_disks_are_mounted_when_plugged_in(served, tmp_path):
     assert not [*tmp_path.glob("*.device.d")]
 
 
+def test_start_does_not_wait_for_an_automounted_disk(served):
+    served.write_settings({"backup_to": "/mnt/spare/lucid"})
+    for options, waits in (("nofail", True), ("nofail,x-systemd.automount", False)):
+        mounts.FSTAB.write_text(f"LABEL=spare /mnt/spare ext4 {options}\n")
+        text = units.unit(service.describe_service(served, "daemon", closed=True))
+        assert ("mnt-spare.mount" in text, 'Paths="-/mnt/spare"' in text) == (waits, waits)
+        assert ('ReadWritePaths="-/mnt"' in text) != waits
+
+
 def test_rule_for_tor_comes_and_goes_beside_the_administrators(served, tmp_path, monkeypatch):
     monkeypatch.setattr("subprocess.run", reload := Mock())
     tor_account.PROFILE.touch()
