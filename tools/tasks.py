@@ -50,6 +50,7 @@ BENCH_NEEDS: Final = {
 DEFAULT_BENCHMARKS: Final = ("seal", "verify", "record")
 NET_BENCHMARKS: Final = ("blocks", "gossip", "dht", "idle", "transfer", "agree")
 IMAGE_NEEDS: Final = ("apt=mmdebstrap", "apt=mtools")
+MACHINE_PACKAGES: Final = "qemu-system-x86 qemu-system-arm socat fdisk dosfstools e2fsprogs systemd xz-utils"
 
 Task = Callable[[list[str]], None]
 
@@ -93,7 +94,7 @@ def payday(arguments: list[str]) -> None:
 def image(arguments: list[str]) -> None:
     """Build an image, or with `boot` try a seed in a virtual machine."""
     if arguments[:1] in (["boot"], ["--boot"]):
-        setup("desktop", *IMAGE_NEEDS, "apt=qemu-system-x86", "apt=openssh-client", "apt=e2fsprogs")
+        setup("dev", "manual", *IMAGE_NEEDS, *(f"apt={name}" for name in MACHINE_PACKAGES.split()))
         run_module("tests.system.boot", *arguments[1:])
     setup("run", *IMAGE_NEEDS)
     run_module("node", "image", *arguments)
