@@ -26,8 +26,11 @@ Progress = Callable[[int, int], None]
 """Receives the bytes of the base image that have been read, and its size."""
 
 
-def build_image(base: Path, sha256: str, seed: Seed, package: Path, target: Path, progress: Progress) -> None:
-    """Create `target` from a base image, which may be compressed with xz, or create nothing. Raises CommandError."""
+def build_image(base: Path, sha256: str, seed: Seed, package: Path, target: Path, progress: Progress) -> list[str]:
+    """Create `target` from a base image, which may be compressed with xz, and return warnings.
+
+    Raises CommandError, and then creates nothing.
+    """
     require_mtools()
     with explain_os_errors(f"{base} cannot be read"):
         source = base.open("rb")
@@ -36,7 +39,8 @@ def build_image(base: Path, sha256: str, seed: Seed, package: Path, target: Path
         if (actual := hashlib.file_digest(source, "sha256").hexdigest()) != sha256:
             raise CheckFailedError(
                 f"{base} has the SHA-256 {actual}, not {sha256}: download it again, "
-                "and copy the line with its name from the publisher's SHA256SUMS"
+                "and copy the line with its name from the publisher's SHA256SUMS. That is for the file as downloaded, "
+                "so do not unpack it"
             )
         try:
             _unpack(source, out, progress)
@@ -44,8 +48,8 @@ def build_image(base: Path, sha256: str, seed: Seed, package: Path, target: Path
             raise CheckFailedError(f"{base} cannot be unpacked ({error}): download it again") from error
         image = Path(f"/proc/{os.getpid()}/fd/{out.fileno()}")  # the file has no name until it is complete
         partition = BootPartition(image, boot_offset(image, str(base)), str(base))
-        _check_base(partition)
-        seed_partition(seed, package, partition)
+        _check_base(partition, seed)
+        return seed_partition(seed, package, partition)
 
 
 def _unpack(source: BinaryIO, out: BinaryIO, progress: Progress) -> None:
@@ -65,8 +69,10 @@ def _unpack(source: BinaryIO, out: BinaryIO, progress: Progress) -> None:
     out.flush()
 
 
-def _check_base(partition: BootPartition) -> None:
+def _check_base(partition: BootPartition, seed: Seed) -> None:
     names = partition.names()
+    if "config.txt" in names and "arm64" not in seed.package:  # only a Raspberry Pi's firmware reads that file
+        raise UsageError("a Raspberry Pi cannot install a package for another processor: use lucid-node_…_arm64.deb")
     if any(name.startswith(("lucid-recovery-", ".lucid-kit", "lucid-receipt-")) for name in names):
         raise UsageError(
             f"{partition.title} is a copy of a node that has been set up, so every card would get that node's keys: "

@@ -34,6 +34,12 @@ PASSPHRASE: Final = range(8, 64)
 _COMMAND_LINES: Final = ("cmdline.txt", "current/cmdline.txt")
 _PINNED_ID: Final = re.compile(rb"(\bds=nocloud\S*?);(?:i|instance-id)=[^;\s'\"]*")
 """Raspberry Pi Imager's customisation puts this on the kernel's command line, where it overrides the seed's ID."""
+_CUSTOMISED: Final = (
+    "the seed has replaced the user, SSH key and Wi-Fi that Raspberry Pi Imager had customised: "
+    "give yours with --ssh-key and --wifi"
+)
+_OF_RASPBERRY_PI_OS: Final = "issue.txt"
+_OTHER_SYSTEM: Final = "this card seems to have Raspberry Pi OS, where the seed does not work: use Ubuntu Server"
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,16 +112,19 @@ class Seed:
         return network
 
 
-def write_seed(seed: Seed, package: Path, target: Path) -> None:
-    """Write a seed to a directory or a card image. The package comes first, because the rest is useless without it."""
+def write_seed(seed: Seed, package: Path, target: Path) -> list[str]:
+    """Write a seed to a directory or a card image, and return warnings about what was there.
+
+    The package comes first, because the rest is useless without it.
+    """
     files, name = seed.files(), seed.package
     if target.name.lower().endswith((".img", ".img.xz")) and not target.exists():
         raise UsageError(f"there is no image {target}: to create it, add --base UBUNTU.img.xz --sha256 HEX")
     try:
         if target.is_file():
-            seed_partition(seed, package, BootPartition(target, boot_offset(target), str(target)))
+            warnings = seed_partition(seed, package, BootPartition(target, boot_offset(target), str(target)))
             durable.sync(target)
-            return
+            return warnings
         target.mkdir(exist_ok=True)
         durable.sync_name(target)
         with suppress(shutil.SameFileError):  # the package is already there
@@ -123,15 +132,19 @@ def write_seed(seed: Seed, package: Path, target: Path) -> None:
         durable.sync(target / name)
         for other_name, text in files.items():
             durable.replace(target / other_name, text.encode(), 0o644)
+        warnings = [_OTHER_SYSTEM] if (target / _OF_RASPBERRY_PI_OS).exists() else []
         for file in filter(Path.is_file, (target / each for each in _COMMAND_LINES)):
             if (unpinned := _unpin(file.read_bytes())) is not None:
                 durable.replace(file, unpinned, 0o644)
+                warnings.append(_CUSTOMISED)
     except OSError as error:
         raise UnavailableError(f"{error.filename or target} cannot be written: {reason(error)}") from error
+    return warnings
 
 
-def seed_partition(seed: Seed, package: Path, partition: BootPartition) -> None:
-    """Write a seed into a card image, and read it back. Raises CommandError or OSError."""
+def seed_partition(seed: Seed, package: Path, partition: BootPartition) -> list[str]:
+    """Write a seed into a card image, read it back, and return warnings. Raises CommandError or OSError."""
+    warnings = [_OTHER_SYSTEM] if _OF_RASPBERRY_PI_OS in partition.names() else []
     with tempfile.TemporaryDirectory(prefix="seed-") as folder:
         staging = Path(folder)
         (staging / seed.package).symlink_to(package.resolve())
@@ -145,6 +158,8 @@ def seed_partition(seed: Seed, package: Path, partition: BootPartition) -> None:
             if (unpinned := _unpin(partition.read(name))) is not None:
                 (staging / "unpinned").write_bytes(unpinned)
                 partition.write(staging / "unpinned", name)
+                warnings.append(_CUSTOMISED)
+    return warnings
 
 
 def _unpin(command_line: bytes) -> bytes | None:

@@ -197,7 +197,7 @@ def install(service: Service, passphrase: bytes | None) -> None:
 
 def prepare_system(service: Service | None) -> None:
     """Set up what a service needs from systemd and from tor, or with None remove that. Raises OSError."""
-    tor_account.set_apparmor_rule(service is not None and bool(service.tor_group))
+    tor_account.set_apparmor_rule(UNIT.parent.parent.parent, is_wanted=service is not None and bool(service.tor_group))
     replugging.replace_drop_ins(replugging.wanted_drop_ins(service, UNIT.parent) if service else {}, UNIT.parent)
 
 

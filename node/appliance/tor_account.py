@@ -16,7 +16,7 @@ from typing import Final
 from pipeline import durable
 
 ENTRANCES: Final = Path("/run/lucid-node-tor")
-PROFILE: Final = Path("/etc/apparmor.d/system_tor")
+_PROFILE: Final = "apparmor.d/system_tor"
 _RULE: Final = f"{ENTRANCES}/*.socket rw,  # written by `lucid-node service install`"
 _ACCOUNTS: Final = ("debian-tor", "toranon", "tor")
 """The accounts of tor in Debian and Ubuntu, in Fedora, and in Arch."""
@@ -44,11 +44,11 @@ def tor_group(socket: Path | None) -> str:
     return ""
 
 
-def set_apparmor_rule(is_wanted: bool) -> None:
-    """Let tor's profile, if it has one, open the entrances, or withdraw that. Other rules stay. Raises OSError."""
-    if not PROFILE.exists():
+def set_apparmor_rule(etc: Path, *, is_wanted: bool) -> None:
+    """Let tor's profile below `etc`, if any, open the entrances, or withdraw that. Other rules stay. Raises OSError."""
+    if not (profile := etc / _PROFILE).exists():
         return
-    local = PROFILE.parent / "local" / PROFILE.name
+    local = profile.parent / "local" / profile.name
     lines = local.read_text(encoding="utf-8", errors="surrogateescape").splitlines() if local.exists() else []
     if (_RULE in lines) == is_wanted:
         return
@@ -56,4 +56,4 @@ def set_apparmor_rule(is_wanted: bool) -> None:
     local.parent.mkdir(exist_ok=True)
     durable.replace(local, "".join(f"{line}\n" for line in lines).encode(errors="surrogateescape"), 0o644)
     with suppress(FileNotFoundError):  # without a working parser, no profile is loaded that could refuse tor
-        subprocess.run(["/usr/sbin/apparmor_parser", "--replace", PROFILE], capture_output=True, check=False)
+        subprocess.run(["/usr/sbin/apparmor_parser", "--replace", profile], capture_output=True, check=False)

@@ -120,6 +120,8 @@ def holds_backup(directory: str) -> bool:
         return any(map(_OF_A_BACKUP.fullmatch, call_disk(directory, lambda: os.listdir(directory))))
     except DiskHangsError:
         return True
+    except FileNotFoundError:
+        return False
     except OSError:
         return ask_disk(directory, lambda: os.path.isdir(directory), default=True)
 

@@ -16,10 +16,11 @@ from node.appliance.outdated_units import check_units
 from node.exits import CommandError
 from node.files.failures import load_failures
 from node.home.data_directory import Home, display
+from node.home.hanging import ask_disk
 from node.home.replica_location import replica_directory
 from node.sessions.clock_floor import clock_behind, time_property
 from node.sessions.storage.disk_budget import budgeted_replicas, copy_bytes, shares_space
-from node.sessions.storage.replica_disk import DISK_FAILURE
+from node.sessions.storage.replica_disk import DISK_FAILURE, MOVE_FAILURE
 from node.store.chunks.files import ChunkFiles
 from node.store.compaction import SPARE_BYTES, has_space
 from node.text.console import size
@@ -103,9 +104,18 @@ def disk(home: Home) -> Iterator[Finding]:
         yield Finding("quota.full", f"your own chunks use {size(own)} of the {config.quota_gb} GB quota: {remedy}")
     if free >= DISK_LOW_BYTES and config.chain_keep:
         yield from _pruning_space(home)
+    if config.replicas_at and not {DISK_FAILURE, MOVE_FAILURE} & load_failures(home.path).keys():
+        yield from _check_replica_setting(Path(config.replicas_at))
     if DISK_FAILURE not in load_failures(home.path):
         with suppress(OSError):  # the daemon reports a replica disk that cannot be read
             yield from _replica_disk(home, config.replicas_gb * 10**9)
+
+
+def _check_replica_setting(folder: Path) -> Iterator[Finding]:
+    """Check the configured directory, which a stopped node has not tried yet."""
+    if not ask_disk(folder, lambda: folder.is_dir() and os.access(folder, os.W_OK), default=False):
+        remedy = "mount its disk, create it, and give it to the node's user"
+        yield Finding("replicas.disk", f"store.replicas_at names {folder}, where the node cannot write: {remedy}")
 
 
 def _pruning_space(home: Home) -> Iterator[Finding]:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from node.backup_destinations.presence import holds_backup
 from node.home import mounts
 from node.home.data_directory import Home
 from node.home.hanging import ask_disk, is_hanging
@@ -113,6 +114,7 @@ def test_automount_without_its_disk_is_away_and_is_not_touched(expected, tmp_pat
     kernel_table(monkeypatch, tmp_path, f"2 1 0:40 / {disk} rw - autofs systemd-1 rw")
     assert (mounts.missing_mount(disk / "lucid"), is_hanging(disk / "lucid")) == (disk, False)
     assert ask_disk(disk / "lucid", lambda: "touched", default="away") == "away"
+    assert not holds_backup(str(disk / "lucid"))
     (tmp_path / "dev/disk/by-uuid").mkdir(parents=True)
     (tmp_path / "dev/disk/by-uuid/2").symlink_to("../../sdb1")
     assert mounts.missing_mount(disk / "lucid") is None

@@ -1,6 +1,7 @@
 """The sandboxed unit under a real systemd: the daemon runs, is restarted after failures, and has minimal privileges."""
 
 import json
+import pwd
 import re
 import signal
 import subprocess
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from node.appliance.firewall import rules
 from node.appliance.installed_versions import Versions
@@ -21,13 +23,17 @@ from node.control.client import ask
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.tor.onion import onion_of
+from node.tor.socks import DialFailedError, dial_onion
+from node.transport.setup import onion_keys
 from node.updates import systemd_units
 from tests.system.booted import USER, SystemdContainer, booted
 from tests.system.homes import typed_here
+from tests.system.waiting import wait_blocking
 
 pytestmark = pytest.mark.system
 
 PHRASE = "canary-of-the-passphrase-7261"
+TOR = "debian-tor"
 HOME = Path(f"/home/{USER}/100%/$HOME")
 
 
@@ -42,16 +48,15 @@ def torrc(machine: SystemdContainer) -> Iterator[str]:
     """torrc lines for a private Tor network in the container. Its first client's sockets stand in for the system
     tor's.
     """
-    command = machine.enters(sys.executable, "-P", "-m", "node.testbed.tor_network", "/run/net", "--clients", "1")
+    network = ["node.testbed.tor_network", "/run/net", "--clients", "1", "--user", str(pwd.getpwnam(TOR).pw_uid)]
+    command = machine.enters("setpriv", "--regid", TOR, "--clear-groups", sys.executable, "-P", "-m", *network)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as net:
         assert net.stdout is not None
         output = json.loads(net.stdout.readline())
         machine.run("mkdir", "-p", "/run/tor")
         for name, path in output["clients"][0].items():
             machine.run("ln", "-s", path, f"/run/tor/{name}")
-            machine.run("chown", f"{USER}:{USER}", path)
-        machine.run("chmod", "711", "/run/net", "/run/net/client0")
-        machine.run("chown", USER, "/run/net/client0/control_auth_cookie")
+        machine.run("chmod", "711", "/run/net")
         # A later consensus also lists the authority, whose descriptor no relay has yet.
         yield output["torrc"].replace("PathsNeededToBuildCircuits 0.67", "PathsNeededToBuildCircuits 0.25")
         net.send_signal(signal.SIGTERM)
@@ -225,6 +230,15 @@ def test_node_using_system_tor_has_only_loopback(machine: SystemdContainer, conf
     assert own != outer
     tor = _status(machine, confined)["tor"]
     assert (tor["state"], tor["onions"]) == ("up", 1)
+    root = Path(f"/proc/{machine.pid}/root")
+    onion = onion_of(onion_keys(Home(root / confined.relative_to("/"))).current)
+
+    async def dial() -> bool:
+        await trio.aclose_forcefully(await dial_onion(root / "run/net/client0/socks", onion, 4001, "member"))
+        return True
+
+    wait_blocking("dial", lambda: trio.run(dial), not_ready=(DialFailedError,), pause_s=1)
+    machine.until(lambda: _status(machine, confined)["tor"]["reachable"])
 
 
 _TRIED = """

@@ -138,7 +138,7 @@ def disks_are_set_up(club, machine):
     machine.until("ls /dev/disk/by-label/replicas /dev/disk/by-label/backup")
     machine.run("systemctl start mnt-usb.mount mnt-backup.automount")
     machine.run(f"install -d -o {USER} -g {USER} /mnt/usb/lucid /mnt/backup/lucid")
-    machine.run(f"sed -i 's|^\\[store\\]$|&\\nreplicas_at = \"/mnt/usb/lucid\"|' {HOME}/config.toml")
+    machine.run(f'sed -i \'s|^# replicas_at = ""|replicas_at = "/mnt/usb/lucid"|\' {HOME}/config.toml')
     machine.command(f"backup add /mnt/backup/lucid --name Spare {KEYS}")
 
 
@@ -195,8 +195,9 @@ def disks_return(club, machine):
     wait_for_tor(machine)
     found = findings(machine)
     assert "replicas.disk" in found
-    assert not {"backup.failed", "service.outdated"} & found
+    assert not {"backup.failed", "service.outdated"} & found, found
     assert not any(row["hanging"] for row in machine.command("backup destinations")["destinations"])
+    assert machine.attempt("journalctl -b | grep 'automount request for /mnt'")[0] == 1
     assert machine.run("ls -A /mnt/usb") == ""
     machine.plug("replicas")
     machine.plug("backup")

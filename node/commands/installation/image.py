@@ -66,18 +66,21 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
     )
     target = Path(args.place)
     if args.base is None:
-        write_seed(made, Path(args.package), target)
+        warnings = write_seed(made, Path(args.package), target)
         console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {target}: version {about['Version']}.")
     else:
-        build_image(Path(args.base), sha256, made, Path(args.package), target, progress_reporter(console, "Unpacking"))
+        progress = progress_reporter(console, "Unpacking")
+        warnings = build_image(Path(args.base), sha256, made, Path(args.package), target, progress)
         console.say(f"Wrote the image {target}, {size(target.stat().st_size)}: version {about['Version']}.")
         console.say(
             "Write it to a card with Raspberry Pi Imager, under Use custom. One image serves any number of cards."
         )
+    for warning in warnings:
+        console.warn(warning)
     if f"+py{UBUNTU_PYTHON}" not in about["Version"] or about["Architecture"] != "arm64":
         console.warn(
             f"this package ({about['Architecture']}, {about['Version']}) does not match Ubuntu Server 24.04 on a "
-            f"Raspberry Pi: use lucid-node_…+py{UBUNTU_PYTHON}_arm64.deb"
+            f"Raspberry Pi, which could not install it: use lucid-node_…+py{UBUNTU_PYTHON}_arm64.deb"
         )
     if made.wifi and not made.country:
         console.warn("without a country, the Pi may not find the router's Wi-Fi channel: add one, such as --country DE")

@@ -82,6 +82,12 @@ def test_base_without_room_is_refused(seed, tmp_path):
     assert (code, "but the seed needs" in error) == (2, True), error
 
 
+def test_package_for_another_processor_is_refused_for_a_pi(seed, tmp_path, monkeypatch):
+    monkeypatch.setattr("node.updates.debian.control_fields", lambda _: {"Architecture": "amd64", "Version": "1"})
+    code, error = seed(make_base(tmp_path, files={"user-data": "", "config.txt": ""}))
+    assert (code, "another processor" in error) == (2, True)
+
+
 def test_wrong_download_is_refused(seed, tmp_path):
     base = make_base(tmp_path)
     for (code, error), wanted in (
@@ -103,5 +109,7 @@ def test_name_of_an_image_never_becomes_a_directory(typed, required_options, tmp
 def test_mounted_card_loses_its_pinned_id(typed, required_options, tmp_path):
     (card := tmp_path / "card").mkdir()
     (card / "cmdline.txt").write_text(PINNED)
-    assert typed("image", "seed", card, *(word for pair in required_options.items() for word in pair))[0] == 0
+    (card / "issue.txt").touch()
+    code, _, error = typed("image", "seed", card, *(word for pair in required_options.items() for word in pair))
+    assert (code, "Imager had customised" in error, "Raspberry Pi OS" in error) == (0, True, True)
     assert (card / "cmdline.txt").read_text() == UNPINNED

@@ -12,6 +12,7 @@ from node.appliance import unit as units
 from node.appliance.installed_versions import Versions
 from node.appliance.outdated_units import check_tpm_binding, check_units
 from node.exits import UnavailableError
+from node.health.check_system import disk
 from node.home import mounts
 from node.home.data_directory import Home
 from node.updates.systemd_units import refresh_node_units
@@ -28,7 +29,6 @@ def served(home, tmp_path, monkeypatch):
     monkeypatch.setattr(service, "UNIT", tmp_path / "node.service")
     monkeypatch.setattr(service, "SEALED", tmp_path / "credentials" / "node.passphrase")
     monkeypatch.setattr(recovery, "GENERATED", tmp_path / "generated")
-    monkeypatch.setattr(tor_account, "PROFILE", tmp_path / "system_tor")
     monkeypatch.setattr(mounts, "FSTAB", tmp_path / "fstab")
     service.UNIT.write_text(units.unit(service.describe_service(Home(home), "daemon", closed=True)))
     return Home(home)
@@ -74,6 +74,13 @@ def test_disks_are_mounted_when_plugged_in(served, tmp_path):
     assert not [*tmp_path.glob("*.device.d")]
 
 
+def test_doctor_tries_the_replica_directory_of_a_stopped_node(served, tmp_path):
+    served.write_settings({"replicas_at": str(tmp_path / "usb")})
+    assert "replicas.disk" in {finding.code for finding in disk(served)}
+    (tmp_path / "usb").mkdir()
+    assert "replicas.disk" not in {finding.code for finding in disk(served)}
+
+
 def test_start_does_not_wait_for_an_automounted_disk(served):
     served.write_settings({"backup_to": "/mnt/spare/lucid"})
     for options, waits in (("nofail", True), ("nofail,x-systemd.automount", False)):
@@ -85,9 +92,10 @@ def test_start_does_not_wait_for_an_automounted_disk(served):
 
 def test_rule_for_tor_comes_and_goes_beside_the_administrators(served, tmp_path, monkeypatch):
     monkeypatch.setattr("subprocess.run", reload := Mock())
-    tor_account.PROFILE.touch()
-    (tmp_path / "local").mkdir()
-    (local := tmp_path / "local" / "system_tor").write_text("/srv/onion/** r,")
+    monkeypatch.setattr(service, "UNIT", tmp_path / "systemd/system/node.service")
+    (tmp_path / "apparmor.d/local").mkdir(parents=True)
+    (tmp_path / "apparmor.d/system_tor").touch()
+    (local := tmp_path / "apparmor.d/local/system_tor").write_text("/srv/onion/** r,")
     node = replace(service.describe_service(served, "daemon", closed=True), tor_group="debian-tor")
     for _ in range(2):
         service.prepare_system(node)
