@@ -51,6 +51,7 @@ ELSEWHERE = {
     "it is a notice about the network file, not failed work": "chain.none tron.suggestion_refused",
     "it is repaired or repeated at once": "checkpoint.skipped replica.damaged replica.refused",
     "the updater's timer does the same work within minutes": "update.boot_start",
+    "`doctor` reports the outdated unit, and the updater tries again": "update.units",
     "a peer is at fault": (
         "chain.double chain.refused frame.rejected index.page_missing peer.banned replica.rejected revision.unchecked "
         "session.missing"

@@ -55,6 +55,7 @@ async def routed(entrances, target, user=TOR):
     return (await entrances.route(OnionService(bytes(32), {80: target}), Control(user))).ports[80]
 
 
+@pytest.mark.extended
 async def test_loopback_entrance_admits_only_tor(target, nursery, monkeypatch):
     if os.geteuid() != 0:
         pytest.skip("only root can act as two other users")

@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from node.appliance.firstboot import HOME, USER
+from node.appliance.service import UNIT
 from tests.node.tor.conftest import private_network
 from tests.system.waiting import COMMAND_POLL_S, wait_blocking
 from tests.system.whole_machine.qemu import PATIENCE_S, Machine
@@ -80,6 +81,8 @@ class Club:
         """Take the recovery kit off a machine that boots for the first time, and wait until its node is on Tor."""
         kit = machine.until(f"ls -d {CARD}/lucid-recovery-*").strip()
         machine.run(f"install -o {USER} -g {USER} -m 600 /run/credentials/@system/torrc {HOME}/torrc")
+        patience = f"[Service]\\nTimeoutStartSec={PATIENCE_S}\\nWatchdogSec={PATIENCE_S}\\n"  # for emulation
+        machine.run(f"mkdir {UNIT}.d; printf '{patience}' >{UNIT}.d/slow.conf")
         machine.run(f"mv {kit} /srv/kit; cp /srv/kit/lucid-receipt-* {CARD}")
         machine.until("journalctl -u lucid-setup | grep 'This Lucid node runs'")
         wait_for_tor(machine)
