@@ -86,9 +86,11 @@ SyncMachine.may_replay = property(lambda _: "checkpoint.installed" in log.read_t
 runpy.run_module("node", run_name="__main__")
 """
 """A daemon that waits for a checkpoint. It would replay so short a chain if none were final when it first asks."""
-_YEARS_AGO: Final = """
+_WEEKS_AGO: Final = """
 import runpy, time
-read, back = time.clock_gettime_ns, 2 * 366 * 86_400 * 10**9
+from node.sessions import clock_floor
+clock_floor.RELEASED_MS = 0  # as with the release of that day
+read, back = time.clock_gettime_ns, 40 * 86_400 * 10**9
 time.clock_gettime_ns = lambda clock: read(clock) - back * (clock == time.CLOCK_REALTIME)
 time.time_ns = lambda: time.clock_gettime_ns(time.CLOCK_REALTIME)
 runpy.run_module("node", run_name="__main__")
@@ -130,7 +132,7 @@ class Installation:
         self.swap("Blue")
         self.lucid("backup", "add", f"{SWAPPED}/lucid", "--name", "Blue")
         self.lucid("backup", "add", f"{SECOND}/lucid", "--name", "Green")
-        self.old_session = self.record(program=(sys.executable, "-P", "-c", _YEARS_AGO), size=100)
+        self.old_session = self.record(program=(sys.executable, "-P", "-c", _WEEKS_AGO), size=100)
         self.sudo("service", "install")
         self.standalone_status = self.status()
         self.standalone_session = self.record()

@@ -127,7 +127,7 @@ def installation(private_tor, webhook, authority, sandbox):
             "tron_nodes": sandbox["url"],
             "rpc": f"127.0.0.1:{free_port()}",
             "web_listen": f"127.0.0.1:{free_port()}",
-            "retention": "1 year",
+            "retention": "30 days",
         }
         try:
             machine.install(settings)
