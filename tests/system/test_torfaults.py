@@ -17,6 +17,7 @@ import pytest
 import trio
 
 from node.control.client import NoDaemonError, ask
+from node.home.data_directory import TOR_ENTRANCES_VARIABLE
 from tests.node.tor.conftest import PrivateTor
 from tests.node.tor.road import road
 from tests.system.enclosed import UNSHARE, relays_of
@@ -62,10 +63,13 @@ def addressed_calls(trace: Path) -> list[tuple[str, ...]]:
 
 
 @pytest.mark.usefixtures("namespaces", "tracing")
-async def test_replication_uses_only_tor_even_without_network_interface(homes: Homes, private_tor: PrivateTor) -> None:
+async def test_replication_uses_only_tor_even_without_network_interface(
+    homes: Homes, private_tor: PrivateTor, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Node 1 is traced from its first system call. Node 3 uses the system tor from a namespace where even lo is
     down.
     """
+    monkeypatch.setenv(TOR_ENTRANCES_VARIABLE, str(homes.folder))  # as in the service
     homes.make(range(4))
     for number, client in ((1, 0), (3, 1)):
         control, socks = private_tor.controls[client], private_tor.socks[client]
