@@ -36,6 +36,12 @@ from tests.system.waiting import awaited
 pytestmark = pytest.mark.component
 
 
+@pytest.fixture(autouse=True)
+def _trust_the_dates_of_the_samples(monkeypatch):
+    """They are older than Lucid, so retention would take them for the work of a wrong clock."""
+    monkeypatch.setattr("node.sessions.deletions.age.FIRST_RELEASE_MS", 0)
+
+
 class PairedNodes:
     """A desk and a laptop as full nodes, whose disks outlast a restart."""
 
