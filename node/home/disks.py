@@ -7,6 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from node.home.mounts import split_row
+
 _ROOT: Final = Path("/")
 _FOR_FILES: Final = re.compile("(?:/run)?/media/.|/mnt(?:/|$)")
 _OF_SYSTEM: Final = re.compile("/(?:$|home$|(?:boot|efi|etc|nix|opt|root|run|snap|tmp|usr|var|\\.snapshots)(?:/|$))")
@@ -58,9 +60,9 @@ def fuse_mounted_at(path: Path, system: Path = _ROOT) -> float | None:
 
 
 def _mounts(system: Path) -> Iterator[tuple[str, str, str, str]]:
-    """Yield the source, the mount point, the type and the options of each mount."""
+    """Yield the source, the mount point, the type and the options of each mount. An empty source becomes "none"."""
     for line in (system / "proc/self/mounts").read_bytes().splitlines():
-        source, point, kind, options = (_unescape(field) for field in line.split(b" ")[:4])
+        source, point, kind, options = split_row(b"none" + line if line.startswith(b" ") else line)[:4]
         yield source, point, kind, options
 
 
@@ -132,7 +134,3 @@ class _Storage:
                 depth = len(point)
                 mount = kind, source, options
         return mount
-
-
-def _unescape(field: bytes) -> str:
-    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda octal: bytes([int(octal[1], 8)]), field))

@@ -22,7 +22,7 @@ DEVICES: Final = Path("/dev")
 REMOVABLE_MEDIA: Final = (Path("/media"), Path("/run/media"))
 """The directories in which desktops mount removable media, as in /media/USER/LABEL."""
 
-_OCTAL: Final = re.compile(r"\\([0-7]{3})")
+_OCTAL: Final = re.compile(rb"\\([0-3][0-7]{2})")
 _SETTING: Final = re.compile(r"^\s*(What|Where|Options)\s*=\s*(.*?)\s*$", re.MULTILINE)
 _TAGS: Final = ("LABEL", "UUID", "PARTLABEL", "PARTUUID")
 _ESCAPED_BY_UDEV: Final = re.compile(r"[^\w#+.:=@\-\x80-\U0010ffff]")
@@ -109,6 +109,11 @@ def configured_mounts() -> Iterator[ConfiguredMount]:
                 yield ConfiguredMount(settings.get("What", ""), Path(where), options)
 
 
+def split_row(line: bytes) -> list[str]:
+    """Return the fields of a line of /etc/fstab or of the kernel's tables, which escape bytes in octal."""
+    return [os.fsdecode(_OCTAL.sub(lambda match: bytes([int(match[1], 8)]), field)) for field in line.split()]
+
+
 def _has_disk(point: Path) -> bool:
     """Return whether something is mounted at a path, other than that directory itself.
 
@@ -144,5 +149,4 @@ def _mounted() -> Iterator[_Mount]:
 
 def _rows(table: Path) -> Iterator[list[str]]:
     with suppress(OSError):
-        for line in table.read_bytes().splitlines():
-            yield [_OCTAL.sub(lambda match: chr(int(match[1], 8)), os.fsdecode(field)) for field in line.split()]
+        yield from map(split_row, table.read_bytes().splitlines())

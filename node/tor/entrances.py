@@ -34,6 +34,7 @@ class Entrances:
         self._nursery = nursery
         self._folder = tor_entrances()
         self._open: dict[Path, Endpoint] = {}
+        self._failures: dict[Endpoint, str] = {}
         self._lock = trio.Lock()
         self._tor_user: int | None = None
 
@@ -42,10 +43,18 @@ class Entrances:
         ports = dict(service.ports)
         for port, target in service.ports.items():
             if isinstance(target, Path) and (self._folder or await self._needs_loopback(control)):
-                # A unit of an earlier release allows neither kind. `doctor` reports it, and the probe fails.
-                with suppress(OSError, UnavailableError):
+                try:
                     ports[port] = await self._entrance(port, target)
+                except (OSError, UnavailableError) as error:
+                    # A unit of an earlier release allows neither kind, and its owner may have opened the socket to tor.
+                    self._failures[target] = str(error)
         return replace(service, ports=ports)
+
+    def explain_refusal(self, target: Endpoint) -> str:
+        """Return why tor may be unable to connect to a target that has no entrance, or an empty string."""
+        if target in self._open or target not in self._failures:
+            return ""
+        return f"tor has no way into this node: {self._failures[target]}; run `lucid-node doctor`"
 
     async def is_dead_end(self, target: Endpoint) -> bool:
         """Return whether nothing listens behind an entrance, which a dial through tor cannot show."""
@@ -73,7 +82,8 @@ class Entrances:
         path, numbers = Path(self._folder, f"{port}.socket"), count(2)
         while path in self._open.values() or await is_listening(path):
             path = path.with_stem(f"{port}-{next(numbers)}")
-        path.unlink(missing_ok=True)  # left over from the last run
+        if path.is_socket():
+            path.unlink()  # left over from the last run
         listener = await listen_on(path, TOR_ENTRANCES_VARIABLE)
         path.chmod(0o660)  # it has inherited tor's group
         return listener, path

@@ -122,10 +122,9 @@ class ExternalTor:
                 return self._set_state(state, f"this node's onion service could not be reached: {failed}")
             self._reached.set()
             if self._served:
-                return self._set_state(
-                    TorState.DEGRADED,
-                    f"nothing is listening at {format_endpoint(mode.backend)}, the target of this node's onion service",
-                )
+                target = format_endpoint(mode.backend)
+                refused = f"nothing is listening at {target}, the target of this node's onion service"
+                return self._set_state(TorState.DEGRADED, self._entrances.explain_refusal(mode.backend) or refused)
         self._reached.set()
         return self._set_state(TorState.UP, "")
 

@@ -324,7 +324,8 @@ class HostedOnions:
                 await trio.aclose_forcefully(await self._dial(onion, port, PROBE))
             except DialFailedError as error:
                 if error.code == BACKEND_REFUSED:  # also SOCKS's general failure; neither calls for republishing
-                    why = f"{refused}, or tor was cut off"
+                    cause = self._entrances.explain_refusal(target) if self._entrances is not None else ""
+                    why = cause or f"{refused}, or tor was cut off"
                 else:
                     times = failed + 1
                     why = f"this node's onion service could not be reached, {times} times in a row: {error}"

@@ -91,7 +91,7 @@ def test_start_does_not_wait_for_an_automounted_disk(served):
 
 
 def test_rule_for_tor_comes_and_goes_beside_the_administrators(served, tmp_path, monkeypatch):
-    monkeypatch.setattr("subprocess.run", reload := Mock())
+    monkeypatch.setattr("subprocess.run", reload := Mock(return_value=Mock(returncode=0)))
     monkeypatch.setattr(service, "UNIT", tmp_path / "systemd/system/node.service")
     (tmp_path / "apparmor.d/local").mkdir(parents=True)
     (tmp_path / "apparmor.d/system_tor").touch()
@@ -105,7 +105,20 @@ def test_rule_for_tor_comes_and_goes_beside_the_administrators(served, tmp_path,
     ]
     assert '--mode=2710 --owner="daemon" --group="debian-tor" /run/lucid-node-tor\n' in units.unit(node)
     service.prepare_system(None)
-    assert (local.read_text(), reload.call_count) == ("/srv/onion/** r,\n", 2)
+    assert (local.read_text(), reload.call_count) == ("/srv/onion/** r,\n", 3)
+
+
+def test_profile_that_does_not_load_is_reported_each_time_if_it_confines_tor(tmp_path, monkeypatch):
+    monkeypatch.setattr("subprocess.run", Mock(return_value=Mock(returncode=1, stderr=b"syntax error in line 3\n")))
+    monkeypatch.setattr(tor_account, "_LOADED", loaded := tmp_path / "profiles")
+    (tmp_path / "apparmor.d").mkdir()
+    (tmp_path / "apparmor.d/system_tor").touch()
+    tor_account.set_apparmor_rule(tmp_path, is_wanted=True)
+    loaded.write_text("system_tor (enforce)\n")
+    for _ in range(2):
+        with pytest.raises(UnavailableError, match=r"system_tor does not load \(syntax error in line 3\)"):
+            tor_account.set_apparmor_rule(tmp_path, is_wanted=True)
+    tor_account.set_apparmor_rule(tmp_path, is_wanted=False)
 
 
 def test_group_of_a_stopped_tor_is_kept(monkeypatch):

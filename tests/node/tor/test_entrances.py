@@ -71,6 +71,16 @@ async def test_tor_that_needs_no_entrance_or_has_no_loopback_of_ours_gets_the_so
     assert await routed(Entrances(nursery), target, user) == target
 
 
+async def test_entrance_that_cannot_be_opened_explains_a_refusal_and_deletes_nothing(target, nursery, monkeypatch):
+    (obstacle := target.with_name("80.socket")).write_text("notes")
+    monkeypatch.setenv(TOR_ENTRANCES_VARIABLE, str(target.parent))
+    entrances = Entrances(nursery)
+    assert (await routed(entrances, target), obstacle.read_text()) == (target, "notes")
+    assert f"cannot listen on unix:{obstacle}" in entrances.explain_refusal(target)
+    obstacle.unlink()
+    assert (await routed(entrances, target), entrances.explain_refusal(target)) == (obstacle, "")
+
+
 async def test_entrance_of_the_service_is_for_its_group_and_passes_everything(target, nursery, monkeypatch):
     (folder := target.with_name("shared")).mkdir()
     with socket.socket(socket.AF_UNIX) as stale:
