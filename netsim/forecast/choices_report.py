@@ -130,6 +130,17 @@ def _copies_section(forecast: Row) -> _TableSection:
     return _TableSection("One-hour recordings", source, SummaryTable([head, *rows], frozenset({1})), notes)
 
 
+def _unexpected_traffic(forecast: Row) -> Iterator[str]:
+    """Explain why a group's traffic falls although the copies rise, if it does."""
+    for at, group in enumerate(forecast["groups"]):
+        traffic = [row["groups"][at]["traffic_gb_a_month"] for row in forecast["copies"]]
+        if traffic != sorted(traffic):
+            yield (
+                f"group {group['name']} moves more with fewer copies: it held or repaired more in those runs. "
+                "Repairs vary by chance, so check with more --seeds"
+            )
+
+
 def _groups_section(forecast: Row) -> _TableSection:
     head = ("group", "online", "copies", "disk", "traffic in and out", "while online")
     rows = [
@@ -152,6 +163,7 @@ def _groups_section(forecast: Row) -> _TableSection:
             for group, costs in zip(forecast["groups"], _best(forecast, "copies")["groups"], strict=True)
             if NEAR * group["line_kb_s"] < costs["kb_s"] <= group["line_kb_s"]
         ),
+        *_unexpected_traffic(forecast),
         f"each node also stores the chain, which grows by {format_number(forecast['chain_gb_a_year'])} GB a year",
         (
             f"recordings are kept for {network['kept_days']} days, and {network['departure']:g} % of the members leave "

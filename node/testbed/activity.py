@@ -83,6 +83,7 @@ class DevnetActivity:
             return [*lines, "No leader has been elected by work yet: the machine was too busy for the nodes' checks."]
         return [
             *lines,
+            "Credit is storage that other nodes have checked, and weight is a node's chance to lead the next block.",
             f"Credit adds up each epoch, and has decided the election since slot {self.weighted_from_slot}.",
         ]
 

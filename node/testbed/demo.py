@@ -422,9 +422,9 @@ def _columns(*rows: tuple[str, str]) -> list[str]:
 def _recording_lines(stage: Demonstration, recorded: dict[str, Any], seconds: float, proof: Proof) -> list[str]:
     return _columns(
         ("session", recorded["session"]),
-        ("chunks", f"{recorded['chunks']}, including those that are not full"),
+        ("chunks", f"{recorded['chunks']} sealed pieces, including those that are not full"),
         ("bytes in, out", f"{size(recorded['bytes_in'])}, {size(recorded['bytes_out'])}"),
-        ("Merkle root", recorded["root"]),
+        ("Merkle root", f"{recorded['root']} (one hash over all chunks)"),
         ("time", clock(seconds)),
         ("signer", fingerprint(stage.owner.node)),
         ("playable video", _short(proof.video)),
@@ -444,7 +444,7 @@ def _chain_lines(proof: Proof) -> list[str]:
     verdict, fault = proof.verdict, proof.caught[0]
     heads = verdict["heads_anchored"]
     while_recording = [place(anchor) + ": everything recorded until then" for anchor in heads.values()]
-    return _columns(
+    lines = _columns(
         ("opened", place(verdict["opened"])),
         ("head anchored", next(iter(while_recording), "none: the recording was too short")),
         ("closed", f"{place(verdict['closed'])}; longest gap between anchors {verdict['longest_stretch_s']} s"),
@@ -453,6 +453,7 @@ def _chain_lines(proof: Proof) -> list[str]:
         ("auditor's page", f"{_short(proof.page)}, which checks the proof in any browser"),
         *[("its passphrase", f"{proof.passphrase}, to play it there")] * bool(proof.passphrase),
     )
+    return [*lines, "An anchor is a hash of the recording in a block, and a slot is the time for one block."]
 
 
 def _suggestions(stage: Demonstration, session: str, proof: Proof) -> list[str]:

@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+from copy import deepcopy
 from dataclasses import replace
 from html import escape
 from math import ceil
@@ -243,6 +244,19 @@ def test_choice_near_a_limit_is_pointed_out(simulated) -> None:
     tight = compare(simulated, replace(simulated.club, finality_hours=1.05 * needed_h, groups=groups))
     for note in ("close to the target", "laptops needs nearly all of its line"):
         assert [note in "\n".join(choices_report.format_summary(one)) for one in (roomy, tight)] == [False, True]
+
+
+def test_traffic_that_falls_with_more_copies_is_explained(simulated) -> None:
+    forecast = compare(simulated)
+    forecast["copies"].append(deepcopy(forecast["copies"][0]) | {"copies": 4})
+    for step, is_explained in ((1, False), (-1, True)):
+        for row in forecast["copies"]:
+            for costs in row["groups"]:
+                costs["traffic_gb_a_month"] = 100 + step * row["copies"]
+        assert (
+            any("moves more with fewer copies" in line for line in choices_report.format_summary(forecast))
+            is is_explained
+        )
 
 
 def test_answer_says_why_no_choice_suffices(simulated) -> None:

@@ -58,7 +58,7 @@ def test_journey_needs_neither_tor_nor_an_x_server(directory):
     assert all(int(line.split()[1]) > 0 for line in parts["Gossip"][1:])
     assert re.search(f'label "({"|".join(LABELS)})", .*"{NOTE}"', parts["CRDT"][-1])
     assert parts["Tor"][0].startswith("  not in this run")
-    _, *rows, _ = parts["PoOT consensus"]
+    _, *rows, _, _ = parts["PoOT consensus"]
     stored, credit, weight, led = zip(*(re.search(ELECTION_ROW, row).groups() for row in rows), strict=True)
     assert (stored[OWNER], len({*stored}) > 2) == ("0 B", True)
     assert sum(int(mb) > 0 and int(count) > 0 for mb, count in zip(credit, led, strict=True)) >= 2

@@ -66,6 +66,7 @@ def _format_explanation(score: CreditBreakdown, when: EpochFormatter, names: Pee
         f"liveScore   {score['live_ppm'] / 10_000:g} %, {score['led']} slots led, "
         f"{len(score['misses'])} missed{_format_misses(score['misses'], when)}"
     )
+    yield "            up to the last complete epoch; a slot that needed no block counts as led"
     share = 100 * score["weight"] / score["weight_of_all"] if score["weight_of_all"] else 0
     yield f"weight      {share:.2f} % in leader election, two epochs from now"
     yield from _format_epochs(score, when)
