@@ -158,12 +158,22 @@ class AccessRecord:
         raise NotFoundError(f"there is no device “{name[:64]}”: {fix}")
 
 
+RESTORE_REMEDY: Final = (
+    "restore a backup into a new directory, suspend every device here with `rm -rf {file}.local/confirmed`, "
+    "and copy the file from there"
+)
+"""How to get the record back. The marks would outlast a plain copy, and admit passwords that were replaced since."""
+CONFIRM_REMEDY: Final = (
+    "repeat any later change of a password, a right or the address, "
+    "and run `lucid-node access confirm NAME` or `lucid-node access revoke NAME` for each"
+)
+"""What to do about suspended devices."""
 ACCESS_RECORD: Final[StateFile[AccessRecord]] = StateFile(
     "access",
     partial(unpack, AccessRecord),
     OnDamage.REFUSE,
     "no device can sign in",
-    "restore it from a backup, or run `rm {file}` and `lucid-node access off`, and set up access again",
+    RESTORE_REMEDY + "; or run `rm {file}` and `lucid-node access off`, and set up access again",
 )
 
 
@@ -171,7 +181,7 @@ def _find_lost_record(home: Home) -> Iterator[str]:
     if not home.access.exists() and os.listdir(home.access_confirmed):
         yield (
             f"{home.access} is missing, so the address and the devices of unattended access are lost: "
-            f"copy it from a restored backup, or accept that with `rm -r {shell_word(home.access_confirmed)}`"
+            f"{RESTORE_REMEDY.format(file=shell_word(home.access))}; that command alone accepts the loss"
         )
 
 

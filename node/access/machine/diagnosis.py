@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.access.calls import PROBE
 from node.access.desktops.login_desktop import NOBODY_LOGGED_IN, PORTAL_CONSENT, find_login
-from node.access.devices import AccessDevice, DesktopChoice, DeviceState, load_record
+from node.access.devices import CONFIRM_REMEDY, RESTORE_REMEDY, AccessDevice, DesktopChoice, DeviceState, load_record
 from node.access.machine.sleep import suspend_warning
 from node.access.machine.trial import desktop_problems
 from node.access.managing.overview import AccessOverview, access_overview
@@ -17,6 +17,7 @@ from node.home.data_directory import Home
 from node.sessions.local import LocalSessions
 from node.sessions.recording.disk_space import check_space
 from node.sessions.recording.portal_access import token_file
+from node.text.console import shell_word
 
 
 def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator[Finding]:
@@ -25,7 +26,8 @@ def check_unattended_access(home: Home, *, is_offline: bool = False) -> Iterator
     try:
         overview = access_overview(home)
         if overview["address"] is None and home.access_on.exists():
-            remedy = "restore it from a backup, or run `lucid-node access off`, and set up access again"
+            restore = RESTORE_REMEDY.format(file=shell_word(home.access))
+            remedy = f"{restore}; or run `lucid-node access off`, and set up access again"
             yield Finding("access.unavailable", f"{home.access} is missing, so no device can come in: {remedy}")
         yield from _devices(overview)
         if overview["on"] and (record := load_record(home)):
@@ -54,8 +56,8 @@ def check_machine(home: Home) -> Iterator[Finding]:
 def _devices(overview: AccessOverview) -> Iterator[Finding]:
     states = {row["name"]: row["state"] for row in overview["devices"]}
     if suspended := [name for name, state in states.items() if state is DeviceState.SUSPENDED]:
-        remedy = "run `lucid-node access confirm NAME` or `lucid-node access revoke NAME` for each"
-        yield Finding("access.suspended", f"devices are suspended after a restore ({', '.join(suspended)}): {remedy}")
+        names = ", ".join(suspended)
+        yield Finding("access.suspended", f"devices are suspended after a restore ({names}): {CONFIRM_REMEDY}")
     for row in overview["devices"]:
         if row["desktop_unprotected"]:
             yield Finding("access.display_exposed", unprotected_warning(row["name"]))

@@ -13,6 +13,7 @@ from node.access.desktops.control import restart_desktop
 from node.access.desktops.sandbox import desktop_files
 from node.access.desktops.transfers import transfer_directory
 from node.access.devices import (
+    CONFIRM_REMEDY,
     AccessDevice,
     AccessRecord,
     DesktopChoice,
@@ -88,8 +89,8 @@ def describe_suspended(overview: AccessOverview) -> list[str]:
         return []
     return [
         "",
-        f"Suspended after a restore: {', '.join(names)}. A backup cannot know of later revocations or addresses.",
-        "Run `lucid-node access confirm NAME` or `lucid-node access revoke NAME` for each, and check the address.",
+        f"Suspended after a restore: {', '.join(names)}. A backup cannot know of later revocations or changes.",
+        f"Check the list, {CONFIRM_REMEDY}.",
     ]
 
 

@@ -3,7 +3,9 @@
 import json
 import os
 import pwd
+import re
 import socket
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,7 +13,8 @@ import pytest
 
 from consensus.records import pack, unpack
 from node.access.desktops.login_desktop import find_login
-from node.access.devices import AccessRecord, load_record
+from node.access.devices import LOST_ACCESS_RECORD, AccessRecord, load_record
+from node.access.machine.diagnosis import check_unattended_access
 from node.access.managing import actions
 from node.admin_log.files import LogFiles
 from node.appliance import access_units, service
@@ -153,6 +156,31 @@ def test_restore_keeps_the_address_and_suspends_every_device(owner_home, run, tm
     assert "“revoked later” is refused at present (suspended)" in warning
     codes = {finding["code"] for finding in there("doctor", "--offline")["findings"]}
     assert {"access.suspended", "access.stopped", "access.not_at_boot", "access.unreported"} <= codes
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_advice_for_a_damaged_record_revives_no_replaced_password(owner_home, run, is_lost):
+    add(owner_home, "laptop")
+    earlier = owner_home.access.read_bytes()
+    run("access", "change", "laptop", "--totp")
+    owner_home.access.write_bytes(b"damage")
+    if is_lost:
+        owner_home.access.unlink()
+
+    def advice(word):
+        return [
+            finding.mend for finding in check_unattended_access(owner_home, is_offline=True) if word in finding.mend
+        ]
+
+    messages = [*advice("backup"), *LOST_ACCESS_RECORD.find(owner_home)]
+    (command,) = {re.search("restore a backup[^`]*`([^`]+)`", message)[1] for message in messages}
+    subprocess.run(["sh", "-c", command], check=True)
+    owner_home.access.write_bytes(earlier)
+    assert [(row["factor"], row["state"]) for row in run("access")["devices"]] == [("password", "suspended")]
+    assert "later change of a password" in advice("suspended")[0]
+    run("access", "change", "laptop", "--totp")
+    run("access", "confirm", "laptop")
+    assert [(row["factor"], row["state"]) for row in run("access")["devices"]] == [("totp", "active")]
 
 
 def test_damaged_record_is_reported_and_access_can_still_be_turned_off(owner_home, run):
