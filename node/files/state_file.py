@@ -71,6 +71,8 @@ class PermanentFile:
     """The consequence for the user, which follows "FILE is missing or was replaced, so"."""
     identify: Callable[[Path], bytes | None] = lambda path: b"" if path.exists() else None
     """Returns what never changes about the file, or None if it is absent. Raises OSError."""
+    caution: str = ""
+    """The end of the advice, if an earlier copy of the file could undo something."""
 
 
 @dataclass(frozen=True, slots=True)

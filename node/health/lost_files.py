@@ -83,5 +83,5 @@ def _find_replaced_files(home: Home) -> Iterator[str]:
             yield (
                 f"{home.path / file.name} is missing or was replaced, so {file.effect}: "
                 "copy it from a restored backup, "
-                f"or accept that with `rm -f {shell_word(home.path / HEALTH_STATE.pattern)}`"
+                f"or accept that with `rm -f {shell_word(home.path / HEALTH_STATE.pattern)}`{file.caution}"
             )

@@ -219,14 +219,20 @@ def _seed_if_present(file: Path) -> bytes | None:
 
 
 _NEW_ADDRESS: Final = "copy it from a restored backup, or run `rm {file}` to generate a new onion address"
+_IF_ROTATED: Final = "; a backup from before a rotation brings back the address that you gave up"
 ONION_KEYS: Final = StateFile(
-    "onion", _parse_onion_keys, OnDamage.REFUSE, "this node has no address", _NEW_ADDRESS, DamagedConfigurationError
+    "onion",
+    _parse_onion_keys,
+    OnDamage.REFUSE,
+    "this node has no address",
+    _NEW_ADDRESS + _IF_ROTATED,
+    DamagedConfigurationError,
 )
 ONION_SEED: Final = StateFile(
     "*.onion", _parse_seed, OnDamage.REFUSE, "its onion service cannot start", _NEW_ADDRESS, DamagedConfigurationError
 )
 PERMANENT_ONIONS: Final = (
-    PermanentFile("onion", "this node gets a new address"),  # its keys rotate
+    PermanentFile("onion", "this node gets a new address", caution=_IF_ROTATED),  # its keys rotate
     PermanentFile("rpc.onion", "the JSON-RPC server loses its onion address", _seed_if_present),
     PermanentFile("web.onion", "the web UI loses its onion address", _seed_if_present),
 )

@@ -22,6 +22,7 @@ from consensus.records import unpack
 from node.alerts import Alert, Severity, load_alerts, queue_alert
 from node.alerts.state import HEALTH_STATE
 from node.backup.deletions.restorable_rows import RestorableSnapshot, read_for_restore
+from node.backup.restores.revived import describe_revived, end_logins, read_files
 from node.backup.restores.target import check_vault, prepare_target
 from node.backup.runs.recordings import FaultReport
 from node.backup.storage.contents import FILE, RECORD, path_from_key, split_record_key
@@ -86,6 +87,8 @@ class BackupRestoreResult:
     """The reasons why deleted sessions may have come back."""
     deleted: int = 0
     """The number of `sessions` of which only the signed records remain."""
+    revived: tuple[str, ...] = ()
+    """What has come back and may have been revoked since, each with the way to revoke it again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,11 +181,17 @@ def restore_home(
         except ObjectChangedError:
             warn("a snapshot is damaged: choose another from `lucid-node backup list` with --snapshot")
             raise
+        newest = next(reversed(catalog.readable.values()))
+        revived = describe_revived(target, None if newest.name == snapshot.name else read_files(store, newest))
     for warning in restored.warnings:
         warn(warning)
-    message = f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}"
+    # The alert has no names, because its webhook may be one of the things that were revoked.
+    message = (
+        f"this node was restored from its backup of {format_time(snapshot.copy.at)} at {store.title}: "
+        f"repeat any later change to its {', '.join(revived)}"
+    )
     queue_alert(target, Alert("HomeRestored", message, Severity.INFO))
-    return choice, restored
+    return choice, replace(restored, revived=tuple(revived.values()))
 
 
 def _describe_restore(catalog: SnapshotCatalog, snapshot: StoredSnapshot, request: RestoreRequest) -> UnansweredRestore:
@@ -274,6 +283,7 @@ def restore(
         known.save_note(DAMAGED, sorted(damaged))
         known.inherit(records.source.earlier)
         _drop_old_problems(home)
+        end_logins(home)
         _sync_small_files(home.path)
         # The node may have signed since the snapshot, even if that has no era keys, so it listens before it votes.
         eras = era_keys(home, opened.secrets.identity).secrets

@@ -77,6 +77,8 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         f"Restored the snapshot of {format_time(at)} to {target.path}: {count_sessions(came.sessions, came.deleted)}, "
         f"{format_count(came.chunks, 'chunk')}."
     )
+    console.say("A backup cannot know of later changes. Before you start the node, check whether you made any to:")
+    console.say(*(f"  {line}" for line in came.revived))
     if came.absent:
         advice = "start the node and run `lucid-node restore --all` to fetch them from the network"
         if not target.network.exists():
@@ -88,7 +90,10 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, sto
         command = f"lucid-node access --home {shell_word(target.path)}"
         console.say(f"Unattended access is off, and its devices are suspended. For the next steps, run: {command}")
     _mention_trial(target, console)
-    remedy = "choose an earlier snapshot from `lucid-node backup list` with --snapshot, and copy the file from there"
+    remedy = (
+        "choose an earlier snapshot from `lucid-node backup list` with --snapshot, copy the file from there, "
+        "and repeat any later change to it"
+    )
     damaged = (f"{file} was damaged when it was backed up: {remedy}" for file in find_restorable_damage(target.path))
     came = replace(came, faults=(*came.faults, *damaged))
     for fault in came.faults:

@@ -29,6 +29,7 @@ from node.sessions.keys.key_export import (
     read_export,
     rotate_stopped_node,
 )
+from node.sessions.keys.missing_keys import IF_ROTATED
 from node.text.console import Console, format_count, shell_word
 from node.tor.onion import reader_key
 from node.wallet.keyring import forget_passphrase
@@ -133,7 +134,7 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     exported = open_data(data, args.passphrase_file, args.file)
     phrase = new_passphrase(args.vault_passphrase_file or args.passphrase_file, "the key vault")
     imported = import_export(home, exported, phrase)
-    console.say(f"Imported the keys into {home.path}.")
+    console.say(f"Imported the keys into {home.path}.", f"If you rotated them after this export, {IF_ROTATED}.")
     if not imported.has_voting_keys:
         console.warn(
             "this export is from an earlier release and contains no voting keys: the node will register again, "

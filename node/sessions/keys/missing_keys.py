@@ -14,6 +14,10 @@ KEYS_MISSING: Final = (
 )
 ROTATION_REFUSED: Final = f"{KEYS_MISSING}. If that export is lost, `lucid-node keys rotate --force` rotates anyway"
 """A rotation would give a second key the number of the missing one, and no vault could then hold both."""
+IF_ROTATED: Final = (
+    "import a newer export with `lucid-node keys import --update FILE`, or run `lucid-node keys rotate` if it is lost"
+)
+"""The remedy for keys from before a rotation. Until something names the newer key, only the owner knows of it."""
 
 
 def is_missing_keys(paths: RecordPaths) -> bool:

@@ -199,7 +199,8 @@ async def test_backup_is_found_and_restored(before: str, home: Home, tmp_path: P
             assert ("The disk is full" in failed, "was interrupted" in failed) == (True, True)
         elif before != "keys":
             assert "There is no backup in this place" in (await _restore(person, to=str(disk))).text
-        assert "2 sessions are back" in (await _restore(person, place=str(backup))).text
+        done = (await _restore(person, place=str(backup))).text
+        assert ("2 sessions are back" in done, "<code>lucid-node keys rotate</code>" in done) == (True, True)
         assert daemon.started == []
         assert re.search('(?s)name="at_login" value="1" checked.*name="remember"', (await person.get("/setup")).text)
         monkeypatch.setattr("node.wallet.secret_service.store_secret", Mock())
