@@ -20,7 +20,7 @@ from node.joining.enrolment import FetchedNetwork
 from node.network_spec.membership import load
 from node.network_spec.network_file import open_terms
 from node.sessions.calls import DEVICES
-from node.sessions.devices.roster import ROTATE_AFTER_REMOVAL, DeviceRoster
+from node.sessions.devices.roster import ROTATE_AFTER_REMOVAL, DeviceRoster, PairingState
 from node.sessions.index.annotations import Annotations
 from node.sessions.keys.missing_keys import KEYS_MISSING, is_missing_keys
 from node.sessions.library import SessionLibrary
@@ -29,6 +29,7 @@ from node.sessions.open_home import open_for_writing
 from node.store import StoreBusyError
 from node.store.index import NAME_MAX
 from node.store.reading import has_store
+from node.text.console import shell_word
 from node.text.ordinary_text import is_ordinary_line, normalise_text
 from node.text.value_parsers import decode_message
 from node.wallet import pairing
@@ -83,7 +84,14 @@ class OpenedOffer:
         """Return the owner's master keys with a new identity and a new account."""
         return Secrets(os.urandom(32), os.urandom(32), self.offer.masters)
 
-    def reconnect(self, home: Home, ask_passphrase: Callable[[], bytes | None], *, force: bool = False) -> Secrets:
+    def reconnect(
+        self,
+        home: Home,
+        ask_passphrase: Callable[[], bytes | None],
+        warn: Callable[[str], None],
+        *,
+        force: bool = False,
+    ) -> Secrets:
         """Give a stopped, paired node the offer's master keys. Raises CommandError, and can then be repeated."""
         home.check()
         if answers(home.path):
@@ -95,24 +103,31 @@ class OpenedOffer:
         if not force and is_missing_keys(home.records):
             raise UnavailableError(f"{KEYS_MISSING}; if you have no newer export, add --force")
         secrets = adopt_masters(home.vault, ask_passphrase(), self.offer.masters)
-        self.introduce(home, secrets)
+        if self.introduce(home, secrets):
+            warn(
+                f"{self.offer.name} had been removed, and its offer has admitted it again: if it is lost, run "
+                f"`lucid-node pair remove {shell_word(self.offer.origin.hex()[:12])}`, then `lucid-node keys rotate`"
+            )
         return secrets
 
-    def introduce(self, home: Home, secrets: Secrets) -> None:
-        """Add both devices to the owner's session index. Raise UnavailableError if it cannot be written."""
+    def introduce(self, home: Home, secrets: Secrets) -> bool:
+        """Add both devices to the owner's session index, and return whether that ends the other one's removal.
 
-        async def add_devices() -> None:
+        Raise UnavailableError if the index cannot be written.
+        """
+
+        async def add_devices() -> bool:
             async with open_for_writing(home, home.config(), secrets) as opened:
-                await self.enter_devices(opened.library)
+                return await self.enter_devices(opened.library)
 
         try:
-            trio.run(add_devices)
+            return trio.run(add_devices)
         except StoreBusyError as error:
             raise UnavailableError(f"{error}: run the same command again") from error
         except OSError as error:
             raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
 
-    async def enter_devices(self, library: SessionLibrary) -> None:
+    async def enter_devices(self, library: SessionLibrary) -> bool:
         """Do the work of `introduce` in an open data directory. Raises the store's errors."""
         first = self.offer
         annotations = Annotations(library.store, library.chunks, library.secrets)
@@ -126,8 +141,10 @@ class OpenedOffer:
         )
         if listed:
             await annotations.republish()
+        was_removed = roster.state(first.origin) is PairingState.REMOVED
         await roster.confirm(first.origin)
         await roster.report()
+        return was_removed and roster.state(first.origin) is not PairingState.REMOVED
 
     def discard(self) -> None:
         """Delete the offer's file, so that no second device uses it. Raises OSError."""

@@ -224,6 +224,19 @@ def test_no_offer_is_made_between_a_removal_and_the_rotation(
     assert typed_in("laptop", "pair", "offer", "--out", tmp_path / "next")[0] == 0
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_offer_of_a_removed_device_says_that_it_admits_it_again(
+    offered: dict[str, Any], typed_in: Typed, tmp_path: Path, is_removed: bool
+) -> None:
+    assert paired(typed_in, tmp_path, "laptop")[0] == 0
+    assert typed_in("a", "keys", "rotate")[0] == 0
+    if is_removed:
+        assert typed_in("laptop", "pair", "remove", "desk")[0] == 0
+    code, result, stderr = accepted(typed_in, tmp_path, "laptop", "a")
+    removal = f"`lucid-node pair remove {result['paired_with'][:12]}`"
+    assert (code, states(typed_in, "laptop")["desk"], removal in stderr) == (0, "connected", is_removed)
+
+
 def test_deletion_without_a_daemon_names_the_other_devices(
     offered: dict[str, Any], typed_in: Typed, tmp_path: Path
 ) -> None:

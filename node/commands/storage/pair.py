@@ -103,6 +103,7 @@ def accept(args: argparse.Namespace, home: Home, console: Console) -> int:
     secrets = opened.reconnect(
         home,
         lambda: passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm),
+        console.warn,
         force=args.force,
     )
     console.say("This device has the newest key of the other. They catch up with each other once both nodes run.")

@@ -66,5 +66,6 @@ def notice_being_forgotten(links: ArchiveLinks, key: str, drop: DropAccess, now:
         links.save_round("to", key, replace(last, their_restore=restored), now)
     return (
         "it was restored from a backup, and has not answered this node since: "
+        "unless this node was removed there on purpose, "
         "run `lucid-node archive accept NAME KEY --from PLACE` there again"
     )

@@ -222,7 +222,7 @@ def _describe_split(device: OtherDevice) -> str:
         case PairingState.REJECTING:
             return (
                 f"{device.name} has removed this device: "
-                f"to undo that, rotate the keys there, then run {_OFFER} there and {_ACCEPT} here"
+                f"to undo that, rotate the keys there, then run {_OFFER} there and {_ACCEPT} here, or {if_lost}"
             )
         case _:
             return ""

@@ -263,7 +263,8 @@ def test_a_workstation_learns_that_a_restored_archive_has_forgotten_it(ann, offi
     exchange(bob, office, 3)
     restore(office, disk())
     office("archive", "collect")
-    assert "archive accept" in bob("archive", "send", code=1)["rounds"][0]["problem"]
+    problem = bob("archive", "send", code=1)["rounds"][0]["problem"]
+    assert "unless this node was removed there on purpose, run `lucid-node archive accept" in problem
     assert (states(bob, session), bob("archive", "status")["archives"][0]["waiting"]) == ({"Office": "unconfirmed"}, 1)
     bob("archive", "remove", "Office", code=2)  # it asks first
     ann("archive", "send")

@@ -393,6 +393,42 @@ async def test_restored_device_learns_its_removals_from_its_own_log(paired, auto
     assert (desk.sees(laptop), await is_held(desk, session)) == ("removed", True)
 
 
+async def test_device_that_missed_a_removal_and_its_rotation_does_not_invite_the_removed_one(paired, autojump_clock):
+    world, desk, laptop, pi, session = paired
+    await hold(desk, session)
+    await world.meet()
+    await desk.call("remove_device", device="laptop")
+    await desk.rotate()
+    await pi.accept(desk)
+    assert "if it is lost, run `lucid-node pair remove" in pi.failure(DEVICES_SPLIT)
+    await laptop.call("release", session=session.hex())
+    await world.meet(desk, pi)
+    await world.meet()
+    assert (pi.sees(laptop), pi.failure(DEVICES_SPLIT), await is_held(pi, session)) == ("removed", "", True)
+
+
+async def test_device_restored_from_before_a_rotation_is_sent_to_the_newer_key(paired, autojump_clock):
+    world, desk, laptop, pi, _ = paired
+    backup = desk.backup()
+    await desk.call("remove_device", device="laptop")
+    await desk.rotate()
+    await pi.accept(desk)
+    await world.meet()
+    await desk.restore(backup)
+    await world.meet()
+    assert (desk.sees(laptop), desk.sees(pi), pi.sees(laptop)) == ("removed", "ahead", "removed")
+    await desk.accept(pi)
+    await world.meet()
+    assert (desk.sees(laptop), desk.secrets.masters) == ("removed", pi.secrets.masters)
+
+
+async def test_device_that_a_thief_has_removed_is_told_to_remove_the_thief(paired, autojump_clock):
+    world, desk, laptop, *_ = paired
+    await laptop.call("remove_device", device="desk")
+    await world.meet()
+    assert f"if it is lost, run `lucid-node pair remove {laptop.me.hex()[:12]}`" in desk.failure(DEVICES_SPLIT)
+
+
 async def test_removed_device_returns_with_a_newer_key(paired, autojump_clock):
     world, desk, laptop, pi, session = paired
     await desk.call("remove_device", device="laptop")
