@@ -146,6 +146,14 @@ def test_every_test_that_the_manual_names_exists():
         assert [*stale_markers(page), *missing_paths(" ".join(re.findall(r"tests/\S+::\w+", page)))] == [], name
 
 
+def test_every_reconciliation_in_the_threat_model_has_its_test():
+    page = (ROOT / "docs/internals/threat-model.md").read_text()
+    section = page.partition("## When two sources disagree\n")[2].partition("\n## ")[0]
+    tests = [row.split("|")[-2].strip(" `") for row in section.splitlines() if row.startswith("|")][2:]
+    assert tests
+    assert [test for test in tests if not PATH.fullmatch(test) or any(missing_paths(test))] == []
+
+
 def test_long_tests_refer_to_nothing_that_is_gone():
     sources = long_sources()
     assert {"tests/system/test_unattended_boot.py", "tests/system/chaos.py"} <= sources.keys()

@@ -61,6 +61,14 @@ def test_dismissal_prevails_if_both_requests_have_a_quorum():
     assert count_ballots(ROSTER, both, VOTERS, 2, 1).is_dismissed(D)
 
 
+def test_dismissal_ends_an_earlier_request_to_admit():
+    """Otherwise `status` would ask the other voters to endorse it, and one more ballot would undo the dismissal."""
+    asked = count_ballots(ROSTER, {Ballot(D, True, A): 0}, VOTERS, 2, 1)
+    dismissed = count_ballots(asked, {Ballot(D, False, voter): 1 for voter in (A, B)}, VOTERS, 2, 2)
+    assert (len(asked.ballots), dismissed.ballots) == (1, {})
+    assert count_ballots(dismissed, {Ballot(D, True, B): 2}, VOTERS, 2, 3).is_dismissed(D)
+
+
 def test_a_full_roster_changes_only_known_nodes():
     full = {named(number): Decision(True, 0) for number in range(DECISIONS_MAX)}
     cast = {Ballot(D, True, A): 0, Ballot(named(7), False, A): 0}
