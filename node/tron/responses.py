@@ -16,6 +16,8 @@ from node.exits import UnavailableError
 from node.tron.addresses import PREFIX
 from node.tron.transactions import BlockRef, Staked, TronPermission
 
+BUSY: Final = frozenset({"SERVER_BUSY", "NO_CONNECTION", "NOT_ENOUGH_EFFECTIVE_CONNECTION", "BLOCK_UNSOLIDIFIED"})
+"""The codes with which a node refuses a broadcast because of its own state."""
 _MOST: Final = 1 << 63
 _ERROR: Final = bytes.fromhex("08c379a0")
 """The selector that precedes the message of `revert("message")`."""
@@ -49,7 +51,7 @@ class TronAccount(NamedTuple):
     """An account is activated when it first receives TRX."""
     sun: int
     energy: int
-    """The remaining energy from stakes and loans."""
+    """The remaining energy from stakes and loans that a call is granted."""
     bandwidth: int
     """The remaining bandwidth from stakes and loans, in bytes."""
     free_bandwidth: int
@@ -135,6 +137,17 @@ class OutcomeState(IntEnum):
     """The transaction was never included and never can be: a final block is later than its expiry."""
 
 
+class Whereabouts(IntEnum):
+    """Where the nodes have a transaction that is still waiting."""
+
+    UNSEEN = 0
+    """Nowhere, or they were not asked."""
+    POOL = 1
+    """A node has accepted it for a coming block."""
+    BLOCK = 2
+    """It is in a block that a fork can still undo."""
+
+
 class Outcome(NamedTuple):
     """The outcome of a transaction."""
 
@@ -149,6 +162,17 @@ class Outcome(NamedTuple):
     """Why it failed or, if it is WAITING, why its outcome cannot be proven."""
     is_partial: bool = False
     """Whether the node has no whole receipt to offer. The fee is then unknown, and other fields may be too."""
+    whereabouts: Whereabouts = Whereabouts.UNSEEN
+
+    @property
+    def is_included(self) -> bool:
+        """Whether a block contains the transaction, even one that is not final."""
+        return self.state in {OutcomeState.SOLID, OutcomeState.FAILED} or self.whereabouts is Whereabouts.BLOCK
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether the transaction is included or pending, so that the nodes' newest state shows its effect."""
+        return self.is_included or self.whereabouts is Whereabouts.POOL
 
 
 class BlockTransaction(NamedTuple):
@@ -276,7 +300,7 @@ def account_in(response: Any, resources: Any) -> TronAccount:
     return TronAccount(
         bool(response),
         number(response, "balance"),
-        max(0, number(resources, "EnergyLimit") - number(resources, "EnergyUsed")),
+        max(0, _granted_energy(resources) - number(resources, "EnergyUsed")),
         max(0, number(resources, "NetLimit") - number(resources, "NetUsed")),
         max(0, number(resources, "freeNetLimit") - number(resources, "freeNetUsed")),
         (staked[0], staked[1]),
@@ -292,6 +316,20 @@ def account_in(response: Any, resources: Any) -> TronAccount:
         number(response, "create_time"),
         number(response, "latest_opration_time"),
     )
+
+
+def _granted_energy(resources: Any) -> int:
+    """Return the daily energy of an account's whole staked TRX. Nodes report that of the fractions too.
+
+    Source: java-tron 4.8.0, RepositoryImpl.calculateGlobalEnergyLimit; tests/vectors/java_tron/fractional_stake.json.
+    """
+    reported, total, weight = (
+        number(resources, key) for key in ("EnergyLimit", "TotalEnergyLimit", "TotalEnergyWeight")
+    )
+    if not (total and weight):
+        return reported
+    whole_trx = ((reported + 1) * weight - 1) // total  # the most whose energy does not exceed the report
+    return whole_trx * total // weight
 
 
 def _permission_in(response: Any) -> TronPermission:
@@ -334,6 +372,17 @@ def view_in(response: Any) -> SimulationResult:
     output = b"".join(map(octets, rows(response, "constant_result")[:1]))
     refusal = (reason_in(output) or message or "the call reverted") if message else None
     return SimulationResult(output, number(response, "energy_used"), refusal)
+
+
+def broadcast_in(response: Any) -> tuple[str, str] | None:
+    """Parse the response of `broadcasthex`: the code and the message of a refusal, or None."""
+    code, message = str(as_object(response).get("code", "")), decode_message(response.get("message"))
+    return None if response.get("result") is True else (code, message)
+
+
+def block_number_in(result: Any) -> int | None:
+    """Parse the result of `eth_getTransactionByHash`: 0 for a pending transaction, and None for an unknown one."""
+    return None if result is None else quantity(result, "blockNumber")
 
 
 def outcome_in(response: Any, name: Digest) -> Outcome:

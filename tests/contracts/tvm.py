@@ -8,6 +8,7 @@ from eth.db.atomic import AtomicDB
 
 from consensus.ids import Address, Digest, keccak256
 from node.ethereum.secp256k1 import address_of, sign_digest
+from node.testbed.sandbox.ledger import RULES
 from node.testbed.sandbox.tvm import CodeRun, run, state_at
 from node.tron.routers import (
     Attestation,
@@ -121,7 +122,7 @@ class Tron:
         )
 
     def _run(self, who: Party, address: Address, data: bytes, code: bytes | None) -> CodeRun:
-        state = state_at(self._db, self._root, 1, 1_000 * self.now_s, bytes(20), chain_id(GENESIS), 100)
+        state = state_at(self._db, self._root, 1, 1_000 * self.now_s, bytes(20), chain_id(GENESIS), 100, rules=RULES)
         state.factors = self.factors
         done = run(state, who.address, address, data, 0, ENERGY, code)
         self._root = state.make_state_root()

@@ -46,4 +46,9 @@ const call = [made.contract_address, "transfer(address,uint256)", asked, values,
 const paying = async () => (await build.triggerSmartContract(...call)).transaction
 seen.refused = await done(await paying(), keys[1]).catch((error) => error.message)
 seen.together = await done(await paying(), keys[1], keys[3])
+// The ordinary way to replace a key: edit what the node reports, which includes each permission's ID.
+const account = await trx.getAccount(me)
+account.active_permission[0].keys[2].address = web.address.toHex(bank)
+const permissions = [{ ...account.owner_permission, type: 0 }, undefined, [{ ...account.active_permission[0], type: 2 }]]
+seen.edited = await trx.sign(await build.updateAccountPermissions(me, ...permissions), keys[0])
 console.log(JSON.stringify(seen))

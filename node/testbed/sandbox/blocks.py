@@ -24,13 +24,15 @@ from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError
 from node.files.file_lock import try_lock
 from node.testbed.sandbox.ledger import (
-    DAY_MS,
+    RULES,
     BlockMoment,
     SandboxWorld,
     TransactionInfo,
     TransactionRefusedError,
+    count_signers,
     execute,
 )
+from node.testbed.sandbox.usage import DAY_MS
 from node.testbed.sandbox.wire import HEADER, TRANSACTION, long, sha256
 
 FAUCET: Final = sha256(b"the faucet of a TRON sandbox")
@@ -85,13 +87,15 @@ class Sandbox:
         self._lag = lag
         self._now = now
         self._ahead_ms = 0
+        self._version = 1
         self.blocks: list[SandboxBlock] = []
         """The stored blocks, in order. The ones between them are empty: see `block`."""
         self.locations: dict[bytes, tuple[int, int]] = {}
         """The block number and index of each transaction."""
         self._worlds = deque[SandboxWorld](maxlen=lag + 1)
         """The state after the newest solid block and after each later block."""
-        self._pool: dict[bytes, Any] = {}
+        self.pool: dict[bytes, Any] = {}
+        """The pending transactions, by ID."""
         self._pending: SandboxWorld | None = None
         """The latest state with the pending transactions applied; None if there are none."""
         self._next: _NextBlock | None = None
@@ -108,6 +112,8 @@ class Sandbox:
         if self.head.number < height:
             self.close()
             raise UnavailableError(f"the chain in {path} did not start at height {height:,}: choose another directory")
+        if self._version < RULES:
+            self._do("rules", RULES)
 
     def _do(self, what: str, *arguments: Any) -> None:
         """Append an event to the chain's file, then apply it by calling the method `_<what>`."""
@@ -175,19 +181,21 @@ class Sandbox:
     def moment(self, ms: int | None = None) -> BlockMoment:
         """Return the context of the next block, if it were mined now."""
         chain = int.from_bytes(self.blocks[0].id[-4:], "big")
-        return BlockMoment(self.head.number + 1, max(self.head.ms + 1, ms or self.ms), chain, FAUCET_ADDRESS)
+        ms = max(self.head.ms + 1, ms or self.ms)
+        parent_ms = max(self.head.ms, ms - BLOCK_MS)  # without timed mining the head may be old
+        return BlockMoment(self.head.number + 1, ms, chain, FAUCET_ADDRESS, parent_ms, self._version)
 
     # ------------------------------------------------------------------ events
 
     def broadcast(self, transaction: Any) -> None:
         """Validate a transaction and queue it for the next block. Raises TransactionRefusedError."""
         name = txid(transaction)
-        if name in self.locations or name in self._pool:
-            raise TransactionRefusedError("DUP_TRANSACTION_ERROR", "Dup transaction.")
-        self._next = self._current_next() if self._pool else _NextBlock(self.moment(), [])
+        if transaction.raw_data.expiration < self.head.ms + BLOCK_MS:
+            raise _expired()
+        self._next = self._current_next() if self.pool else _NextBlock(self.moment(), [])
         at = self._next.at if self._next else self.moment()
         self._pending, receipt = self._execute(self.pending_world, at, transaction, is_new=True)
-        self._pool[name] = transaction
+        self.pool[name] = transaction
         if self._next:
             self._next.receipts.append(receipt)
 
@@ -201,27 +209,34 @@ class Sandbox:
     def _execute(
         self, world: SandboxWorld, at: BlockMoment, transaction: Any, *, is_new: bool = False
     ) -> tuple[SandboxWorld, TransactionInfo]:
+        """Check a transaction in java-tron's order, in which a duplicate comes last, and execute it."""
         raw = transaction.raw_data
         if len(raw.contract) != 1:
             raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "a transaction must have exactly one contract")
+        signers = count_signers(world, transaction)
         if transaction.ByteSize() > TRANSACTION_BYTES_MAX:
             raise TransactionRefusedError("TOO_BIG_TRANSACTION_ERROR", "a transaction may have at most 500 KiB")
         number = self.head.number - (self.head.number - int.from_bytes(raw.ref_block_bytes, "big")) % REFERRED_MAX
         if number < 0 or self.block(number).id[8:16] != raw.ref_block_hash:
             raise TransactionRefusedError("TAPOS_ERROR", "Tapos check error.")
         if not self.head.ms < raw.expiration <= at.ms + DAY_MS:  # without timed mining the head may be old
-            raise TransactionRefusedError("TRANSACTION_EXPIRATION_ERROR", "Transaction expired")
-        return execute(world, at, transaction, is_new=is_new)
+            raise _expired()
+        if is_new and (txid(transaction) in self.locations or txid(transaction) in self.pool):
+            raise TransactionRefusedError("DUP_TRANSACTION_ERROR", "Dup transaction.")
+        return execute(world, at, transaction, signers, is_new=is_new)
 
     def mine(self) -> SandboxBlock:
         """Mine the next block, with every valid transaction of the pool."""
-        pool = [] if self.is_held else [transaction.SerializeToString().hex() for transaction in self._pool.values()]
+        pool = [] if self.is_held else [transaction.SerializeToString().hex() for transaction in self.pool.values()]
         self._next = self._current_next() if pool else None
         self._do("block", (self._next.at if self._next else self.moment()).ms, pool)
         if not self.is_held:
-            self._pool = {}
+            self.pool = {}
             self._pending = None
         return self.head
+
+    def _rules(self, version: int) -> None:
+        self._version = version
 
     def _begin(self, ms: int, height: int = 0) -> None:
         self._worlds.append(SandboxWorld(FAUCET_ADDRESS, ms))
@@ -264,7 +279,7 @@ class Sandbox:
         """Mine the pool, then add empty blocks three seconds apart, and advance the clock to the last of them."""
         if not 0 < blocks <= MAINNET_HEIGHT:
             raise ValueError(f"cannot skip {blocks} blocks: choose 1 to {MAINNET_HEIGHT}")
-        if self._pool and not self.is_held:
+        if self.pool and not self.is_held:
             self.mine()
         self._do("skip", blocks, self.moment().ms + blocks * BLOCK_MS)
 
@@ -310,7 +325,7 @@ class Sandbox:
             self._worlds.pop()
             for transaction in self.blocks.pop().transactions:
                 del self.locations[txid(transaction)]
-        self._pool = {}
+        self.pool = {}
         self._pending = None
 
     def warp(self, ms: int) -> None:
@@ -354,6 +369,10 @@ class Sandbox:
         self._pending = None
         self._next = None
         return self.world
+
+
+def _expired() -> TransactionRefusedError:
+    return TransactionRefusedError("TRANSACTION_EXPIRATION_ERROR", "Transaction expired")
 
 
 def _id_after(stored: SandboxBlock, number: int) -> bytes:

@@ -83,6 +83,8 @@ class EventApi:
                 receipt = self._front.receipt(_bytes(params[0]))
                 return None if receipt is None else _receipt(*receipt)
             case "eth_getTransactionByHash":
+                if self._front.pending(_bytes(params[0])) is not None:
+                    return {"blockHash": "0x", "blockNumber": "0x", "hash": params[0], "transactionIndex": "0x"}
                 receipt = self._front.transaction(_bytes(params[0]))
                 return None if receipt is None else self._transaction(*receipt)
             case "eth_call":

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from consensus.ids import Address
 from node.testbed.sandbox import tvm
 from node.testbed.sandbox.blocks import Sandbox, SandboxBlock
-from node.testbed.sandbox.ledger import SandboxWorld, TransactionRefusedError, failure_message
+from node.testbed.sandbox.ledger import SandboxWorld, TransactionRefusedError
 
 KEY_HEADER: Final = b"tron-pro-api-key"
 SNAPSHOT_BLOCKS: Final = 1 << 16
@@ -53,6 +53,9 @@ _EXCEPTIONS: Final = {
     "OUT_OF_ENERGY": "OutOfEnergyException",
     "OUT_OF_TIME": "OutOfTimeException",
     "ILLEGAL_OPERATION": "IllegalOperationException",
+    "BAD_JUMP_DESTINATION": "BadJumpDestinationException",
+    "STACK_TOO_SMALL": "StackTooSmallException",
+    "OUT_OF_MEMORY": "OutOfMemoryException",
     "TRANSFER_FAILED": "TransferException",
 }
 
@@ -76,6 +79,10 @@ class FrontSettings(NamedTuple):
     """The speed of its simulations, which have the same CPU limit as transactions."""
     jsonrpc: bool = True
     """java-tron's `node.jsonrpc.httpFullNodeEnable`."""
+    disabled: str = ""
+    """java-tron's `node.disabledApi`: the names of endpoints, separated by spaces."""
+    has_peers: bool = True
+    """Without peers, a node refuses every broadcast."""
     log_blocks: int = 5_000
     log_results: int = 10_000
     api_key: str = ""
@@ -185,6 +192,10 @@ class Front:
         block = self.block(number)
         return None if block is None else (block, at)
 
+    def pending(self, name: bytes) -> Any:
+        """Return a transaction that waits for a block, or None. java-tron's queries show such a one too."""
+        return None if self.is_permissive else self.sandbox.pool.get(name)
+
     def receipt(self, name: bytes) -> tuple[SandboxBlock, int] | None:
         """Like `transaction`, but return None if this node keeps no receipts."""
         return self.transaction(name) if self.settings.transaction_history else None
@@ -214,5 +225,5 @@ class Front:
             ran = tvm.run(evm, owner, to, data, value, VIEW_ENERGY, steps=steps)
         if ran.result not in {"SUCCESS", "REVERT"}:
             exception = f"class org.tron.core.vm.program.Program${_EXCEPTIONS[ran.result]}"
-            raise TransactionRefusedError("OTHER_ERROR", f"{exception} : {failure_message(ran)}")
+            raise TransactionRefusedError("OTHER_ERROR", f"{exception} : {ran.message}")
         return ran

@@ -4,7 +4,7 @@
 never modified, so old states can serve solid queries and forks.
 
 Bandwidth is paid entirely from one source: staked, else free, else burned TRX. Energy is paid from the stake as far as
-that goes. Used resources recover linearly within a day of the last use.
+that goes. Used resources recover within a day (usage.py).
 
 Source: java-tron 4.8.0, its processors and actuators and Wallet.broadcastTransaction, whose messages these are.
 """
@@ -22,11 +22,16 @@ from consensus.ids import Address, Digest, keccak256
 from node.ethereum.secp256k1 import signer_of_digest
 from node.testbed.sandbox import tvm
 from node.testbed.sandbox.parameters import PARAMETERS
+from node.testbed.sandbox.usage import DAY_MS, Usage
 from node.testbed.sandbox.wire import PERMISSION, TYPES, long, operation, sha256, without_zeros
 from node.tron.addresses import format_address
 
 TRX: Final = 1_000_000
-DAY_MS: Final = 86_400_000
+RULES: Final = 2
+"""The version of the sandbox's rules. A stored block replays under those that it was mined with.
+
+Version 1 dates a transaction by its own block, prices memory like Ethereum, and lets each use restart the recovery.
+"""
 BANDWIDTH = 0
 ENERGY = 1
 FREE = 2
@@ -36,7 +41,9 @@ _ACTIVE_OPERATIONS: Final = bytes.fromhex("7fff1fc0033ec30f") + bytes(24)
 _OTHERS_STAKED: Final = (25_000_000_000 * TRX, 19_000_000_000 * TRX)
 """The sun that other accounts have staked for bandwidth and for energy, which determines the yield of a stake."""
 _TOTALS: Final = ("getTotalNetLimit", "getTotalEnergyCurrentLimit")
+_KNOWN_OPERATIONS: Final = int.from_bytes(bytes.fromhex("7fff1fc0037ec30f"), "little")
 _PERMISSION_KEYS_MAX = 5
+_PERMISSION_NAME_MAX = 32
 _ACTIVES_MAX = 8
 _UNFREEZING_MAX = 32
 
@@ -57,8 +64,8 @@ class SandboxAccount(NamedTuple):
     staked: tuple[int, ...] = (0, 0)
     unfreezing: tuple[tuple[int, int, int], ...] = ()
     """The resource, the amount in sun, and the release time of each pending unstaking."""
-    used: tuple[tuple[int, int], ...] = ((0, 0),) * 3
-    """The amount used and the time of last use, for bandwidth, energy and free bandwidth."""
+    used: tuple[Usage, ...] = (Usage(),) * 3
+    """The usage of bandwidth, energy and free bandwidth."""
     owner: Any = None
     """The owner permission, if it was ever changed."""
     actives: tuple[Any, ...] = ()
@@ -73,6 +80,9 @@ class BlockMoment(NamedTuple):
     ms: int
     chain: int
     witness: Address
+    parent_ms: int = 0
+    """The time of the block before it, which is the present for everything but a contract's code."""
+    rules: int = RULES
 
 
 class SandboxWorld:
@@ -95,7 +105,8 @@ class SandboxWorld:
 
     def evm(self, at: BlockMoment) -> Any:
         """Return the EVM state (balances, code and storage), for reading or modifying."""
-        return tvm.state_at(self.db, self.root, *at[:2], at.witness, at.chain, self.parameters["getEnergyFee"])
+        price = self.parameters["getEnergyFee"]
+        return tvm.state_at(self.db, self.root, *at[:2], at.witness, at.chain, price, rules=at.rules)
 
     def step_limit(self, steps_per_ms: int) -> int:
         """Return the steps that a node of this speed makes within TRON's CPU limit."""
@@ -133,28 +144,25 @@ class SandboxWorld:
         """Return the staked sun whose bandwidth or energy an account has lent, or with `side` 1 has borrowed."""
         return sum(sun for loan, sun in self.loans.items() if (loan[side], loan[2]) == (address, kind))
 
+    def stake(self, address: bytes, kind: int) -> int:
+        """Return the staked and the borrowed sun from which an account has its bandwidth or energy."""
+        return self.accounts[address].staked[kind] + self.lent(address, kind, 1)
+
+    def yield_of(self, sun: int, kind: int) -> int:
+        """Return the daily bandwidth or energy of a stake."""
+        return sun * self.parameters[_TOTALS[kind]] // (self.staked[kind] // TRX * TRX)
+
     def limit(self, address: bytes, kind: int) -> int:
-        """Return an account's daily allowance of a resource: staked bandwidth, energy or free bandwidth."""
+        """Return an account's daily allowance of staked bandwidth, energy or free bandwidth, as a node reports it."""
         if kind == FREE:
             return self.parameters["getFreeNetLimit"]
-        stake = self.accounts[address].staked[kind] + self.lent(address, kind, 1)
-        return stake // TRX * self.parameters[_TOTALS[kind]] // (self.staked[kind] // TRX)
-
-    def left(self, address: bytes, kind: int, ms: int) -> int:
-        """Return how much of its bandwidth or energy allowance an account can still use at time `ms`."""
-        return max(0, self.limit(address, kind) - used(self.accounts[address], kind, ms))
+        return self.yield_of(self.stake(address, kind), kind)
 
     def lendable(self, address: bytes, kind: int, ms: int) -> int:
         """Return the staked sun that an account can lend: the part whose bandwidth or energy is not used up."""
         holding = self.accounts[address]
-        spent = used(holding, kind, ms) * self.staked[kind] // self.parameters[_TOTALS[kind]]
+        spent = holding.used[kind].at(ms) * (self.staked[kind] // TRX * TRX) // self.parameters[_TOTALS[kind]]
         return max(0, holding.staked[kind] - max(0, spent - self.lent(address, kind, 1)))
-
-
-def used(holding: SandboxAccount, kind: int, ms: int) -> int:
-    """Return an account's bandwidth or energy usage at time `ms`. Usage decays linearly to zero within a day."""
-    amount, last = holding.used[kind]
-    return amount * max(0, DAY_MS - (ms - last)) // DAY_MS
 
 
 def _with(pair: tuple[Any, ...], at: int, value: Any) -> tuple[Any, ...]:
@@ -185,6 +193,8 @@ def check_signatures(world: SandboxWorld, transaction: Any) -> tuple[Any, int, l
         raise _bad_signature("permission isn't exit")
     if permission.type == 2 and not permission.operations[contract.type // 8] >> contract.type % 8 & 1:
         raise _bad_signature("Permission denied")
+    if (count := len(transaction.signature)) > len(permission.keys):
+        raise _bad_signature(f"Signature count is {count} more than key counts of permission : {len(permission.keys)}")
     weights = {key.address[1:]: key.weight for key in permission.keys}
     signers = list[Address]()
     for signature in transaction.signature:
@@ -232,23 +242,27 @@ class TransactionInfo(TypedDict, total=False):
     result: str
     resMessage: str
     log: list[EventJson]
-    unfreeze_amount: int
     withdraw_expire_amount: int
 
 
-def execute(
-    world: SandboxWorld, at: BlockMoment, transaction: Any, *, is_new: bool = False
-) -> tuple[SandboxWorld, TransactionInfo]:
-    """Return the state after a transaction, and its receipt in java-tron's format. Raises TransactionRefusedError.
-
-    `is_new` marks a transaction that is being broadcast. Only such a one is refused for lending used resources,
-    because stored chains can contain these loans and must replay to the same blocks.
-    """
+def count_signers(world: SandboxWorld, transaction: Any) -> int:
+    """Return the number of a transaction's signers. Raises TransactionRefusedError unless they suffice."""
     permission, weight, signers = check_signatures(world, transaction)
     if weight < permission.threshold:
         raise _bad_signature("sig error" if signers else "miss sig or contract")
+    return len(signers)
+
+
+def execute(
+    world: SandboxWorld, at: BlockMoment, transaction: Any, signers: int, *, is_new: bool = False
+) -> tuple[SandboxWorld, TransactionInfo]:
+    """Return the state after a transaction, and its receipt in java-tron's format. Raises TransactionRefusedError.
+
+    `is_new` marks a transaction that is being broadcast. Some checks apply only to such a one, because stored chains
+    can contain what they refuse, and must replay to the same blocks.
+    """
     execution = _Execution(world.copy(), at, transaction, is_new=is_new)
-    execution.run(len(signers))
+    execution.run(signers)
     return execution.world, execution.info
 
 
@@ -259,6 +273,7 @@ class _Execution:
         self.world = world
         self._is_new = is_new
         self._at = at
+        self._now = at.parent_ms if at.rules > 1 else at.ms
         self._raw = transaction.raw_data
         self._bytes = transaction.ByteSize() + RECEIPT_BYTES
         self._id = sha256(self._raw.SerializeToString())
@@ -307,15 +322,29 @@ class _Execution:
         self._evm.delta_balance(self._owner, -sun)
         self._fee += sun
 
+    def _used(self, kind: int) -> int:
+        usage = self._holding.used[kind]
+        return usage.at(self._now) if self._at.rules > 1 else usage.at_by_version_1(self._now)
+
+    def _left(self, kind: int) -> int:
+        """Return what the sender can still use. The VM counts only whole staked TRX, unlike a node's reports."""
+        limit = self.world.limit(self._owner, kind)
+        if kind == ENERGY or (kind == BANDWIDTH and self._at.rules == 1):
+            limit = self.world.yield_of(self.world.stake(self._owner, kind) // TRX * TRX, kind)
+        return max(0, limit - self._used(kind))
+
     def _use(self, kind: int, amount: int) -> None:
-        now = used(self._holding, kind, self._at.ms) + amount
-        self._change(used=_with(self._holding.used, kind, (now, self._at.ms)))
+        usage = Usage(self._used(kind) + amount, self._now)
+        if self._at.rules > 1:
+            before = Usage(self._used(kind), self._now) if kind == FREE else self._holding.used[kind]
+            usage = before.plus(amount, self._now)
+        self._change(used=_with(self._holding.used, kind, usage))
 
     def _pay_bandwidth(self) -> None:
-        self._change(operated_ms=self._at.ms)
+        self._change(operated_ms=self._now)
         makes = getattr(self._does, "to_address", self._does.owner_address)[1:] not in self.world.accounts
         for kind in (BANDWIDTH,) if makes else (BANDWIDTH, FREE):
-            if self.world.left(self._owner, kind, self._at.ms) >= self._bytes:
+            if self._left(kind) >= self._bytes:
                 self._use(kind, self._bytes)
                 self._receipt["net_usage"] = self._bytes
                 return
@@ -340,7 +369,7 @@ class _Execution:
             self._check(to not in self.world.contracts, "Cannot transfer TRX to a smartContract.")
         if to not in self.world.accounts:
             self._pay(self.world.parameters["getCreateNewAccountFeeInSystemContract"], too_little)
-            self.world.accounts[to] = SandboxAccount(self._at.ms)
+            self.world.accounts[to] = SandboxAccount(self._now)
         self._check(self._evm.get_balance(self._owner) >= sun, too_little)
         self._evm.delta_balance(self._owner, -sun)
         self._evm.delta_balance(to, sun)
@@ -362,11 +391,20 @@ class _Execution:
             all(len(active.operations) == 32 for active in asked.actives),
             "an active permission's mask of allowed operations must have 32 bytes",
         )
+        if self._is_new:
+            self._check_new_permissions()
         self._pay(self.world.parameters["getUpdateAccountPermissionFee"], "balance is not sufficient")
         for number, permission in enumerate(asked.actives, 2):
             permission.id = number
             permission.type = 2
+        asked.owner.id = 0
         self._change(owner=asked.owner, actives=tuple(asked.actives))
+
+    def _check_new_permissions(self) -> None:
+        for one in (self._does.owner, *self._does.actives):
+            self._check(len(one.permission_name) <= _PERMISSION_NAME_MAX, "permission's name is too long")
+            unknown = int.from_bytes(one.operations, "little") & ~_KNOWN_OPERATIONS
+            self._check(not unknown, f"{(unknown & -unknown).bit_length() - 1} isn't a validate ContractType")
 
     # ------------------------------------------------------------------ stakes
 
@@ -402,17 +440,16 @@ class _Execution:
         )
         self._collect()
         self._stake(kind, -sun)
-        due = self._at.ms + self.world.parameters["getUnfreezeDelayDays"] * DAY_MS
+        due = self._now + self.world.parameters["getUnfreezeDelayDays"] * DAY_MS
         self._change(unfreezing=(*self._holding.unfreezing, (kind, sun, due)))
-        self.info["unfreeze_amount"] = sun
 
     def _collect(self) -> int:
         """Return unstaked TRX whose waiting period has ended to the balance."""
         waiting = self._holding.unfreezing
-        sun = sum(entry[1] for entry in waiting if entry[2] <= self._at.ms)
+        sun = sum(entry[1] for entry in waiting if entry[2] <= self._now)
         if sun:
             self._evm.delta_balance(self._owner, sun)
-            self._change(unfreezing=tuple(entry for entry in waiting if entry[2] > self._at.ms))
+            self._change(unfreezing=tuple(entry for entry in waiting if entry[2] > self._now))
             self.info["withdraw_expire_amount"] = sun
         return sun
 
@@ -433,7 +470,7 @@ class _Execution:
         loan = (self._owner, to, kind)
         self._check(to != self._owner, "receiverAddress must not be the same as ownerAddress")
         if sign > 0:
-            free = self.world.lendable(self._owner, kind, self._at.ms) if self._is_new else self._holding.staked[kind]
+            free = self.world.lendable(self._owner, kind, self._now) if self._is_new else self._holding.staked[kind]
             stake = ("FreezeBandwidthV2", "FreezeEnergyV2")[kind]
             self._check(sun >= TRX, "delegateBalance must be greater than or equal to 1 TRX")
             self._check(sun <= free, f"delegateBalance must be less than or equal to available {stake} balance")
@@ -445,8 +482,21 @@ class _Execution:
             self._check(lent, "delegated Resource does not exist")
             self._check(sun > 0, "unDelegateBalance must be more than 0 TRX")
             self._check(sun <= lent, f"insufficient {stake}, request={sun}, unlock_balance={lent}")
+            if self._at.rules > 1:
+                self._take_usage(to, kind, sun)
         self.world.loans[loan] = self.world.loans.get(loan, 0) + sign * sun
         self._change(staked=_with(self._holding.staked, kind, self._holding.staked[kind] - sign * sun))
+
+    def _take_usage(self, borrower: bytes, kind: int, sun: int) -> None:
+        """Move the share of a borrower's usage that belongs to a returned loan to the lender."""
+        holding = self.world.accounts[borrower]
+        theirs = holding.used[kind].plus(0, self._now)
+        moved = min(theirs.amount * sun // self.world.stake(borrower, kind), self.world.yield_of(sun, kind))
+        rest = theirs._replace(amount=theirs.amount - moved)
+        self.world.accounts[borrower] = holding._replace(used=_with(holding.used, kind, rest))
+        if moved:
+            ours = self._holding.used[kind].plus(0, self._now).joined(theirs._replace(amount=moved))
+            self._change(used=_with(self._holding.used, kind, ours))
 
     def _undelegate(self) -> None:
         self._delegate(-1)
@@ -460,7 +510,7 @@ class _Execution:
         most = self.world.parameters["getMaxFeeLimit"]
         self._check(0 <= fee_limit <= most, f"feeLimit must be >= 0 and <= {most}")
         self._check(0 <= value <= self._evm.get_balance(self._owner), "balance is not sufficient")
-        staked = self.world.left(self._owner, ENERGY, self._at.ms)
+        staked = self._left(ENERGY)
         limit = min(staked + (self._evm.get_balance(self._owner) - value) // price, fee_limit // price)
         self._evm.factors = self.world.factors
         steps = self.world.step_limit(self.world.steps_per_ms)
@@ -478,7 +528,7 @@ class _Execution:
         self._receipt.update(without_zeros(receipt))
         self.info |= {"contract_address": long(to).hex(), "contractResult": [ran.output.hex()]}
         if ran.result != "SUCCESS":
-            self.info |= {"result": "FAILED", "resMessage": failure_message(ran).encode().hex()}
+            self.info |= {"result": "FAILED", "resMessage": ran.message.encode().hex()}
         elif ran.logs:
             self.info["log"] = log_json(ran)
         return ran.result == "SUCCESS"
@@ -497,14 +547,7 @@ class _Execution:
             made.trx_hash = self._id
             made.version = 1
             self.world.contracts[address] = made
-            self.world.accounts[address] = SandboxAccount(self._at.ms, is_contract=True)
-
-
-def failure_message(ran: tvm.CodeRun) -> str:
-    """Return the message for a run that failed. java-tron's names the instruction at which the time ran out."""
-    if ran.result == "OUT_OF_TIME":
-        return "CPU timeout for 'JUMP' operation executing"
-    return "REVERT opcode executed" if ran.result == "REVERT" else f"{ran.result}: energy {ran.energy}"
+            self.world.accounts[address] = SandboxAccount(0, is_contract=True)
 
 
 def log_json(ran: tvm.CodeRun) -> list[EventJson]:

@@ -227,6 +227,8 @@ class SandboxServer:
                 case ["jsonrpc"]:
                     answer = EventApi(self._sandbox, front).answer
                     return 200, [*map(answer, fields)] if isinstance(fields, list) else answer(fields)
+                case ["wallet" | "walletsolidity", name] if name in front.settings.disabled.split():
+                    return 404, {"Error": "this API is unavailable due to config"}
                 case ["wallet" | "walletsolidity" as which, name]:
                     api = WalletApi(self._sandbox, is_solid=which == "walletsolidity", front=front, is_deaf=is_deaf)
                     if name in HISTORY_QUERIES and not front.settings.history_queries:

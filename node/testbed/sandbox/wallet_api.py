@@ -51,6 +51,14 @@ def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, object]:
     return {"visible": visible, **response}
 
 
+def _format_signed(asked: RequestFields, transaction: Any, result: str) -> dict[str, object]:
+    signatures = [signature.hex() for signature in transaction.signature]
+    return _format_transaction(asked, transaction.raw_data) | {
+        "ret": [{"contractRet": result}],
+        "signature": signatures,
+    }
+
+
 class WalletApi:
     """The emulated java-tron wallet endpoints, serving the state at the newest block or at the newest final one."""
 
@@ -89,11 +97,7 @@ class WalletApi:
         return response
 
     def _transaction(self, asked: RequestFields, block: SandboxBlock, at: int) -> dict[str, object]:
-        transaction = block.transactions[at]
-        return _format_transaction(asked, transaction.raw_data) | {
-            "ret": [{"contractRet": block.receipts[at]["receipt"].get("result", "SUCCESS")}],
-            "signature": [signature.hex() for signature in transaction.signature],
-        }
+        return _format_signed(asked, block.transactions[at], block.receipts[at]["receipt"].get("result", "SUCCESS"))
 
     def getnowblock(self, asked: RequestFields) -> dict[str, object]:
         return self._block(asked, self._head)
@@ -148,7 +152,7 @@ class WalletApi:
         if holding is None:
             return {}
         visible = bool(asked.get("visible"))
-        active = self._world.permission(address, 2)
+        actives = holding.actives or [self._world.permission(address, 2)]
         response = {
             "type": "Contract" if holding.is_contract else "",
             "address": self._address(asked, address),
@@ -156,7 +160,7 @@ class WalletApi:
             "create_time": holding.created_ms,
             "latest_opration_time": holding.operated_ms,
             "owner_permission": to_json(self._world.permission(address, 0), visible=visible),
-            "active_permission": [to_json(permission, visible=visible) for permission in holding.actives or [active]],
+            "active_permission": [to_json(permission, visible=visible) for permission in actives],
             "frozenV2": [
                 without_zeros({"amount": holding.staked[ledger.BANDWIDTH]}),
                 without_zeros({"type": "ENERGY", "amount": holding.staked[ledger.ENERGY]}),
@@ -170,12 +174,14 @@ class WalletApi:
             "acquired_delegated_frozenV2_balance_for_bandwidth": self._world.lent(address, ledger.BANDWIDTH, 1),
             "account_resource": without_zeros(
                 {
-                    "energy_usage": ledger.used(holding, ledger.ENERGY, self._head.ms),
+                    "energy_usage": holding.used[ledger.ENERGY].at(self._head.ms),
                     "delegated_frozenV2_balance_for_energy": self._world.lent(address, ledger.ENERGY),
                     "acquired_delegated_frozenV2_balance_for_energy": self._world.lent(address, ledger.ENERGY, 1),
                 }
             ),
         }
+        if holding.is_contract:
+            del response["owner_permission"], response["active_permission"]
         return without_zeros(response)
 
     def getaccountresource(self, asked: RequestFields) -> dict[str, object]:
@@ -190,7 +196,7 @@ class WalletApi:
             "TotalEnergyWeight": self._world.staked[ledger.ENERGY] // ledger.TRX,
         }
         for kind, name in ((ledger.FREE, "freeNet"), (ledger.BANDWIDTH, "Net"), (ledger.ENERGY, "Energy")):
-            response[f"{name}Used"] = ledger.used(holding, kind, self._head.ms)
+            response[f"{name}Used"] = holding.used[kind].at(self._head.ms)
             response[f"{name}Limit"] = self._world.limit(address, kind)
         return without_zeros(response)
 
@@ -291,7 +297,10 @@ class WalletApi:
     # ------------------------------------------------------------------ transactions
 
     def gettransactionbyid(self, asked: RequestFields) -> dict[str, object]:
-        entry = self._front.transaction(bytes.fromhex(str(asked["value"])))
+        name = bytes.fromhex(str(asked["value"]))
+        if not self._is_solid and (pending := self._front.pending(name)) is not None:
+            return _format_signed(asked, pending, "SUCCESS")
+        entry = self._front.transaction(name)
         return {} if entry is None or entry[0].number > self._head.number else self._transaction(asked, *entry)
 
     def _info(self, asked: RequestFields, receipt: ledger.TransactionInfo) -> dict[str, object]:
@@ -361,6 +370,8 @@ class WalletApi:
 
     def _broadcast(self, transaction: Any) -> ledger.TransactionRefusedError | None:
         """Put a transaction into the pool; return the refusal, if any."""
+        if not self._front.settings.has_peers:
+            return ledger.TransactionRefusedError("NO_CONNECTION", "No connection.")
         if self._front.remember(txid(transaction)):
             return ledger.TransactionRefusedError("DUP_TRANSACTION_ERROR", "Transaction already exists.")
         try:
