@@ -36,9 +36,9 @@ from node.runtime.nursery import run_concurrently
 from node.text.amounts import TRX, format_amount
 from node.tron import routers
 from node.tron.addresses import format_address, parse, parse_recipient
-from node.tron.fees import TronFee, fee_of, limit_of, out_of_time
+from node.tron.fees import TronFee, check_balance, fee_of, limit_of, out_of_time, required_sun
 from node.tron.outbox import AlreadySentError, TronOutbox
-from node.tron.reader import read_balance
+from node.tron.reader import energy_to_empty, read_balance
 from node.tron.responses import BlockAt, OutcomeState, Prices, TronAccount
 from node.tron.transactions import (
     ContractCall,
@@ -88,6 +88,8 @@ class _Order(NamedTuple):
     energy: int = 0
     activates: bool = False
     """Whether the operation activates a new account, which costs extra."""
+    emptied: int = 0
+    """The extra energy if the recipient empties its account first."""
 
 
 def require_tron(tron: Tron | None, outbox: TronOutbox | None) -> tuple[Tron, TronOutbox]:
@@ -239,7 +241,8 @@ class TronAccountApi:
         }
         if whom is not None:
             result["to"] = format_address(whom)
-        self._check_funds(wanted, has, fee)
+        required = required_sun([fee], has, prices, emptied=wanted.emptied)
+        check_balance("this transaction", self._me, has, wanted.needs + required, reserve=required - fee.sun)
         if request.args.get("look") is True:
             return {
                 **result,
@@ -273,6 +276,8 @@ class TronAccountApi:
         # A refused transaction stays valid until it expires. Failing earlier would invite a second payment.
         while (done := outbox.status(name)) is not None and done.state is OutcomeState.WAITING:
             refusal = outbox.refusals.get(name, refusal)
+            if refusal is not None and isinstance(read(done.raw).operation, Undelegate):  # repeating it pays nobody
+                raise UnavailableError(f"TRON rejects this ({refusal}): give the account that you lent this energy to")
             await request.progress({"txid": done.txid, "refused": outbox.refusals.get(name)})
             await outbox.wait_changed()
         assert done is not None
@@ -281,25 +286,18 @@ class TronAccountApi:
                 why = done.reason or refusal or "the transaction expired"
                 raise UnavailableError(f"nothing was sent, and nothing will be ({why}): try again")
             case OutcomeState.FAILED:
-                raise UnavailableError(
-                    f"the transaction failed on TRON and cost {format_amount(done.fee)} TRX in fees ({done.reason})"
-                )
+                cost = f"cost {format_amount(done.fee)} TRX in fees"
+                if done.is_fee_unknown:
+                    cost = "may have cost a fee, which the TRON nodes do not report"
+                raise UnavailableError(f"the transaction failed on TRON and {cost} ({done.reason})")
             case _:
-                return {"txid": done.txid.hex(), "block": done.block, "sun": done.fee, "energy": done.energy}
+                result = TronOrderResult(txid=done.txid.hex(), block=done.block, sun=done.fee, energy=done.energy)
+                return result | {"fee_unknown": True} if done.is_fee_unknown else result
 
     def _draft(self, wanted: _Order, has: TronAccount, prices: Prices, newest: BlockAt) -> tuple[bytes, TronFee]:
-        limit = limit_of(wanted.energy, prices)
+        limit = limit_of(wanted.energy + wanted.emptied, prices)
         raw = draft(wanted.operation, newest.ref, newest.time, newest.time + LIVES_MS, limit)
         return raw, fee_of(raw, has, prices, energy=wanted.energy, activates=wanted.activates)
-
-    def _check_funds(self, wanted: _Order, has: TronAccount, fee: TronFee) -> None:
-        shortfall = wanted.needs + fee.sun - has.sun
-        if shortfall > 0:
-            raise UnavailableError(
-                f"this transaction requires {format_amount(wanted.needs + fee.sun)} TRX, but the account has "
-                f"{format_amount(has.sun)}: send {format_amount(-(-shortfall // TRX) * TRX)} TRX to "
-                f"{format_address(self._me)} first"
-            )
 
     # ------------------------------------------------------------------ orders
 
@@ -326,7 +324,8 @@ class TronAccountApi:
             raise UnavailableError(
                 f"the USDT contract rejects this transfer ({tried.refusal}): its issuer may have frozen an account"
             )
-        return _Order(ContractCall(self._me, payouts.usdt, data), 0, amount, tried.energy)
+        emptied = max(0, await energy_to_empty(tron, payouts.usdt, self._me) - tried.energy)
+        return _Order(ContractCall(self._me, payouts.usdt, data), 0, amount, tried.energy, emptied=emptied)
 
     async def _send_trx(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
         """Build a TRX transfer. Without an amount, send the whole balance minus the fee."""
@@ -448,7 +447,7 @@ def _require_stake(amount: int | None) -> int:
 def _unused_stake(has: TronAccount) -> int:
     """Return the staked sun whose energy is unused. TRON lends no more (java-tron 4.8.0, DelegateResourceActuator)."""
     staked = has.staked[Staked.ENERGY]
-    if not has.total_staked or has.energy >= staked * has.total_energy // (has.total_staked * TRX):
+    if not has.total_staked or has.energy >= staked // TRX * has.total_energy // has.total_staked:
         return staked
     return has.energy * has.total_staked * TRX // has.total_energy
 

@@ -4,20 +4,30 @@ Energy comes from staked or lent energy first, and the rest is bought with sun. 
 calculated from all of the energy. Bandwidth comes entirely from one source: staked bandwidth, else the free daily
 allowance, else sun.
 
+A call that runs out of energy burns all that it has and achieves nothing, so every sender takes its margins from here.
+They start from the dearest form of a call: a transfer costs about twice as much if its recipient has just emptied its
+account.
+
 Source: developers.tron.network/docs, "Resource Model"; measured figures in contracts/energy.json.
 """
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from consensus.ids import Address
+from node.exits import UnavailableError
+from node.text.amounts import TRX, format_amount
+from node.tron.addresses import format_address
 from node.tron.responses import Prices, TronAccount
 from node.tron.transactions import SignedTransaction
 
 SIGNATURE_BYTES: Final = 65
 RESULT_BYTES: Final = 64
 """The bytes that TRON adds for the transaction's result in the block."""
-MARGIN_PERCENT: Final = 25
-"""The allowed rise in cost before the call is in a block. A busy contract's energy cost changes every six hours."""
+LIMIT_TIMES: Final = 2
+"""The fee limit as a multiple of the dearest call. A token's energy factor can rise by 20 % every six hours."""
+RESERVE_PERCENT: Final = 3
+"""The energy that must be available beyond what is used, because a call can keep back 1/64 from the token."""
 
 
 class TronFee(NamedTuple):
@@ -32,8 +42,13 @@ class TronFee(NamedTuple):
 
 
 def limit_of(energy: int, prices: Prices) -> int:
-    """Return the fee limit, in millionths of a TRX, for a contract call: the price of its energy plus a margin."""
-    return energy * prices.energy * (100 + MARGIN_PERCENT) // 100
+    """Return the fee limit, in millionths of a TRX, for a contract call that takes at most `energy` now."""
+    return LIMIT_TIMES * energy * prices.energy
+
+
+def with_reserve(energy: int) -> int:
+    """Return the energy that must be available to a call that uses `energy`."""
+    return energy * (100 + RESERVE_PERCENT) // 100
 
 
 def fee_of(
@@ -48,6 +63,32 @@ def fee_of(
     return TronFee(
         energy, size, fixed + burned + (0 if is_free else bandwidth), fixed + energy * prices.energy + bandwidth
     )
+
+
+def permissions_fee(raw: bytes, account: TronAccount, prices: Prices, signatures: int) -> int:
+    """Return the sun that a change of permissions costs, if the free bandwidth is used up by the time it is signed."""
+    return prices.permissions + fee_of(raw, account, prices, signatures=signatures).full
+
+
+def required_sun(fees: Sequence[TronFee], account: TronAccount, prices: Prices, *, emptied: int = 0) -> int:
+    """Return the sun that an account must hold for its transactions to succeed. It includes a reserve that stays.
+
+    `emptied` is the extra energy of one transfer if its recipient has emptied its account.
+    """
+    dearest = max((fee.energy for fee in fees), default=0)
+    if len(fees) == 1 and not dearest:
+        return fees[0].sun
+    return total_of(fees, account, prices, reserve=with_reserve(dearest + emptied) - dearest)
+
+
+def check_balance(what: str, address: Address, account: TronAccount, required: int, *, reserve: int = 0) -> None:
+    """Raise UnavailableError unless an account holds `required` sun, of which `reserve` is normally not spent."""
+    if (shortfall := required - account.sun) > 0:
+        kept = f", including a reserve of {format_amount(reserve)} that normally stays" if reserve else ""
+        raise UnavailableError(
+            f"{what} requires {format_amount(required)} TRX{kept}, but the account has {format_amount(account.sun)}: "
+            f"send {format_amount(-(-shortfall // TRX) * TRX)} TRX to {format_address(address)} first"
+        )
 
 
 def total_of(fees: Sequence[TronFee], account: TronAccount, prices: Prices, reserve: int) -> int:

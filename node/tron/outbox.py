@@ -10,12 +10,15 @@ Public TRON nodes allow only a few requests per second, so a transaction normall
 Transactions become final in the order in which they were sent: queries start with the oldest and stop at one that is
 still pending. A transaction is broadcast again only when it is overdue.
 
+A refusal is not an outcome: an earlier broadcast, by this node or another, may be its cause. It is reported only if the
+nodes do not have the transaction a block later.
+
 Source: docs/internals/formats.md, "Store".
 """
 
 import math
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, ClassVar, Final, NamedTuple
 
@@ -25,7 +28,7 @@ from consensus.backoff import doubled
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Digest
-from consensus.records import Most, Size, pack, unpack
+from consensus.records import Added, Most, Size, pack, unpack
 from node.exits import UnavailableError
 from node.runtime.log import EventLog
 from node.store import ABSENT, Key, Put, Store
@@ -70,6 +73,8 @@ class TronOutboxEntry:
     """Why it failed."""
     earlier: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(EARLIER_MAX)]
     """The IDs of earlier transactions under the same key that failed or expired."""
+    is_fee_unknown: Annotated[bool, Added()] = False
+    """Whether the nodes had no whole receipt, so that `fee` is 0 whatever it cost."""
 
     @property
     def txid(self) -> Digest:
@@ -94,6 +99,10 @@ class AlreadySentError(LucidError):
     """A transaction for the same purpose, that is, under the same outbox key, has taken effect or still can."""
 
 
+async def _no_objection(_signed: SignedTransaction) -> None:
+    """Allow every broadcast."""
+
+
 class TronOutbox:
     """The durable queue of the TRON transactions that this node has sent or is about to send."""
 
@@ -112,6 +121,10 @@ class TronOutbox:
         self._due = deque[Key]()
         """The keys that are to be broadcast."""
         self._broadcasts = dict[Key, _Broadcast]()
+        self._doubted = dict[Key, str]()
+        """The refusals of this round, until the nodes have been asked for those transactions."""
+        self.objection: Callable[[SignedTransaction], Awaitable[str | None]] = _no_objection
+        """Returns why a stored transaction must not be broadcast any longer. It may raise UnavailableError."""
         self.refusals: dict[Key, str] = {}
         """TRON's latest reason for rejecting each pending transaction."""
         self.delays: dict[Key, str] = {}
@@ -235,28 +248,54 @@ class TronOutbox:
     async def _broadcast_due(self) -> None:
         """Broadcast the queued transactions. Each task stops at its first failure, so an outage ends the round."""
 
-        async def in_turn() -> None:
-            while self._due and await self._broadcast(self._due.popleft()):
+        async def in_turn(judges: trio.Nursery) -> None:
+            while self._due and await self._broadcast(self._due.popleft(), judges):
                 pass
 
+        self._doubted = {}  # an interrupted round may have left some
         async with trio.open_nursery() as nursery:
             for _ in range(AT_ONCE):
-                nursery.start_soon(in_turn)
+                nursery.start_soon(in_turn, nursery)
 
-    async def _broadcast(self, key: Key) -> bool:
+    async def _judge_later(self) -> None:
+        """Judge the refusals that arrive until a block has passed since the first of them."""
+        await trio.sleep(self.look_s)  # a node that is applying a block does not show its pending transactions
+        doubted, self._doubted = [*self._doubted.items()], {}
+        for first in range(0, len(doubted), QUERIED_TOGETHER):
+            await self._judge(dict(doubted[first : first + QUERIED_TOGETHER]))
+
+    async def _judge(self, refused: Mapping[Key, str]) -> None:
+        """Report the refusals of those transactions that the nodes do not have."""
+        rows = {key: self._rows[key] for key in refused}
+        try:
+            outcomes = await self._tron.locate([(row.txid, read(row.raw).expires_ms) for row in rows.values()])
+        except UnavailableError as error:
+            for key, why in refused.items():
+                self._note(self.delays, "tron.silent", key, f"{why}; whether it took effect before is unknown: {error}")
+            return
+        for (key, row), outcome in zip(rows.items(), outcomes, strict=True):
+            if outcome.state is not OutcomeState.WAITING:
+                await self._finish(key, row, outcome)
+            elif outcome.is_accepted:
+                self.refusals.pop(key, None)
+            else:
+                self._note(self.refusals, "tron.refused", key, refused[key])
+
+    async def _broadcast(self, key: Key, judges: trio.Nursery) -> bool:
         """Broadcast a transaction unless it is finished; return whether a node answered."""
         row = self._rows[key]
         if row.state is not OutcomeState.WAITING:
             return True
         was_accepted = key in self._broadcasts and key not in self.refusals
         try:
-            await self._tron.send(row.signed)
+            await self._send(row.signed)
         except BroadcastRefusedError as error:
             self._broadcasts[key] = _Broadcast(True, trio.current_time())
             self.delays.pop(key, None)
-            # TRON also rejects a transaction as expired if it was included long ago.
-            if "EXPIRATION" not in str(error) or await self._query([key]):
-                self._note(self.refusals, "tron.refused", key, str(error))
+            if self.refusals.get(key) != str(error):
+                if not self._doubted:
+                    judges.start_soon(self._judge_later)
+                self._doubted[key] = str(error)
         except UnavailableError as error:
             self._note(self.delays, "tron.silent", key, str(error))
             return False
@@ -265,6 +304,11 @@ class TronOutbox:
             self.refusals.pop(key, None)
             self.delays.pop(key, None)
         return True
+
+    async def _send(self, signed: SignedTransaction) -> None:
+        if (objection := await self.objection(signed)) is not None:
+            raise BroadcastRefusedError(objection)
+        await self._tron.send(signed)
 
     async def _query(self, keys: Sequence[Key]) -> list[Key]:
         """Store the outcomes of those transactions that are finished, and return the others."""
@@ -297,11 +341,18 @@ class TronOutbox:
     async def _finish(self, key: Key, row: TronOutboxEntry, final: Outcome) -> None:
         why = final.reason or (self.refusals.get(key, "") if final.state is OutcomeState.EXPIRED else "")
         done = replace(
-            row, state=final.state, block=final.block, energy=final.energy, fee=final.fee, reason=why[:REASON_MAX]
+            row,
+            state=final.state,
+            block=final.block,
+            energy=final.energy,
+            fee=final.fee,
+            reason=why[:REASON_MAX],
+            is_fee_unknown=final.is_partial,
         )
         await self._store.commit([Put(TRON, (*self._scope, *key), pack(done), pack(row))])
         self._rows[key] = done
         for kept in (self._broadcasts, self.refusals, self.delays):
             kept.pop(key, None)
-        self._log.info("tron.sent", txid=row.txid, state=final.state.name.lower(), fee=final.fee, reason=done.reason)
+        fee = None if final.is_partial else final.fee
+        self._log.info("tron.sent", txid=row.txid, state=final.state.name.lower(), fee=fee, reason=done.reason)
         self._change()

@@ -6,6 +6,7 @@ no contract on the chain and no history.
 Source: contracts/tron/src/MultiReader.sol; java-tron 4.8.0, `Wallet.triggerConstantContract` and `VMActuator.execute`.
 """
 
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
@@ -85,6 +86,13 @@ async def read_balance(tron: TronSimulator, token: Address, account: Address) ->
     if result.refusal is not None or len(result.output) < 32:
         raise _no_answer(token, BALANCE_OF)
     return int.from_bytes(result.output[:32], "big")
+
+
+async def energy_to_empty(tron: TronSimulator, token: Address, sender: Address) -> int:
+    """Return the energy of a token transfer to an account that has none, which is the dearest; 0 if it is rejected."""
+    nobody = os.urandom(20)  # anybody could send tokens to a fixed address
+    result = await tron.view(token, routers.call("transfer(address,uint256)", nobody, 1), sender)
+    return 0 if result.refusal else result.energy
 
 
 def _no_answer(contract: Address, function: str) -> UnavailableError:

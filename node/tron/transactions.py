@@ -4,6 +4,7 @@
 
 A TRON node is never asked what to sign, because a node that supplies the transaction or its ID could redirect the
 money. Decoding accepts only the canonical encoding that `draft` produces, so a signer sees everything that is signed.
+The one exception is the ID of a permission, which other wallets copy from the account and TRON ignores.
 
 Source: tronprotocol/protocol, core/Tron.proto; tronprotocol/tips, TIP-16 (permissions), TIP-467 (staking).
 """
@@ -273,7 +274,7 @@ def read(raw: bytes) -> Draft:
             contract.permission,
             parsed.memo,
         )
-        is_ours = isinstance(operation, kind) and len(draft.ref) == 10 and _bytes_of(draft) == raw
+        is_ours = isinstance(operation, kind) and len(draft.ref) == 10 and _bytes_of(draft) == _without_ids(raw, kind)
     except (UNREADABLE, ValueError, StopIteration) as error:
         raise MalformedError("these bytes are not a supported kind of transaction") from error
     if not is_ours:
@@ -281,6 +282,21 @@ def read(raw: bytes) -> Draft:
             "this transaction is not canonically encoded, so it may contain something that would not be shown"
         )
     return draft
+
+
+def _without_ids(raw: bytes, kind: type[Operation]) -> bytes:
+    """Remove the IDs from a change of permissions. An encoding that parsing would alter in any way stays as it is."""
+    if kind is not UpdatePermissions:
+        return raw
+    parsed = RAW.FromString(raw)
+    parameter = parsed.contracts[0].parameter
+    change = message(_FORMS[kind].name).FromString(parameter.value)
+    if (parsed.SerializeToString(), change.SerializeToString()) != (raw, parameter.value):
+        return raw
+    for permission in (change.holder, *change.actives):
+        permission.id = 0
+    parameter.value = change.SerializeToString()
+    return bytes(parsed.SerializeToString())
 
 
 class _Form(NamedTuple):

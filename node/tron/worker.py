@@ -11,7 +11,7 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
@@ -47,6 +47,16 @@ def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
         except OutOfTimeError as error:
             return str(error)
 
+    # A running daemon of release 0.7.0 can start this worker. It knows these three verbs, and no whereabouts.
+    async def outcome(name: bytes, expires_ms: int) -> Sequence[object]:
+        return (await nodes.outcome(Digest(name), expires_ms))[:-1]
+
+    async def outcomes(asked: Sequence[tuple[bytes, int]]) -> list[Sequence[object]]:
+        return [one[:-1] for one in await nodes.outcomes([(Digest(name), expires_ms) for name, expires_ms in asked])]
+
+    async def is_included(name: bytes) -> bool:
+        return (await nodes.outcomes([(Digest(name), sys.maxsize)], locate=True))[0].is_included
+
     return {
         "check": nodes.check,
         "head": nodes.head,
@@ -60,9 +70,10 @@ def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
             Address(contract), topics, Millis(since), Millis(until)
         ),
         "send": lambda raw, signatures: nodes.send(SignedTransaction(raw, tuple(signatures))),
-        "is_included": lambda name: nodes.is_included(Digest(name)),
-        "outcome": lambda name, expires_ms: nodes.outcome(Digest(name), expires_ms),
-        "outcomes": lambda asked: nodes.outcomes([(Digest(name), expires_ms) for name, expires_ms in asked]),
+        "locate": lambda asked: nodes.outcomes([(Digest(name), expires_ms) for name, expires_ms in asked], locate=True),
+        "outcome": outcome,
+        "outcomes": outcomes,
+        "is_included": is_included,
     }
 
 

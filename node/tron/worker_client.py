@@ -34,6 +34,7 @@ from node.tron.responses import (
     SolidView,
     TronAccount,
     TronLog,
+    Whereabouts,
     log_from,
     permission_from,
 )
@@ -190,10 +191,6 @@ class Tron(WorkerClient):
         """Broadcast a transaction that the caller has stored; repeating is harmless. Raises BroadcastRefusedError."""
         await self._ask("send", *signed)
 
-    async def is_included(self, name: Digest) -> bool:
-        """Return whether the transaction with the ID `name` is in a block, which need not be final."""
-        return bool(await self._ask("is_included", name))
-
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         """Return whether the transaction with the ID `name` is pending, has succeeded, has failed or has expired."""
         return _outcome(await self._ask("outcome", name, expires_ms))
@@ -205,6 +202,10 @@ class Tron(WorkerClient):
         """
         return list(map(_outcome, await self._ask("outcomes", list(asked))))
 
+    async def locate(self, asked: Sequence[tuple[Digest, int]]) -> list[Outcome]:
+        """Like `outcomes`, and add the whereabouts of the transactions that are waiting."""
+        return list(map(_outcome, await self._ask("locate", list(asked))))
+
 
 def _block(fields: Sequence[Any]) -> BlockAt:
     (number, name), time = fields
@@ -212,8 +213,10 @@ def _block(fields: Sequence[Any]) -> BlockAt:
 
 
 def _outcome(fields: Sequence[Any]) -> Outcome:
-    state, block, energy, fee, output, logs, reason, is_partial = fields
-    return Outcome(OutcomeState(state), block, energy, fee, output, tuple(map(log_from, logs)), reason, is_partial)
+    state, block, energy, fee, output, logs, reason, is_partial, *whereabouts = fields
+    events = tuple(map(log_from, logs))
+    place = Whereabouts(whereabouts[0]) if whereabouts else Whereabouts.UNSEEN
+    return Outcome(OutcomeState(state), block, energy, fee, output, events, reason, is_partial, place)
 
 
 def check_urls(endpoints: Sequence[str], may_be_plain: bool) -> None:

@@ -8,7 +8,7 @@ from node.ethereum.abi import AbiError, decode, encode
 from node.text.amounts import format_amount
 from node.text.console import format_time
 from node.tron import transactions
-from node.tron.addresses import format_address
+from node.tron.addresses import PREFIX, format_address
 from node.tron.routers import APPLY_CHANGE, PROPOSE_CHANGE, UNLIMITED, PayoutReason
 
 USDT: Final = "USDT"
@@ -150,11 +150,12 @@ def _call(call: transactions.ContractCall, words: _Formatter) -> tuple[str, str]
         types = [kind for kind in function.partition("(")[2][:-1].split(",") if kind]
         if call.data[:4] != keccak256(function.encode())[:4]:
             continue
+        arguments = _without_prefixes(types, call.data[4:])
         try:
-            decoded = decode(types, call.data[4:])
+            decoded = decode(types, arguments)
         except AbiError:
             break
-        if encode(types, decoded) == call.data[4:]:
+        if encode(types, decoded) == arguments:
             return describe(words, call, decoded)
     does = f"{owner} calls an unknown function ({call.data[:4].hex()}) of the contract {contract}"
     return (
@@ -164,6 +165,15 @@ def _call(call: transactions.ContractCall, words: _Formatter) -> tuple[str, str]
             "do not sign it"
         ),
     )
+
+
+def _without_prefixes(types: Sequence[str], data: bytes) -> bytes:
+    """Clear TRON's prefix 41, which some wallets leave in an address argument and TRON's contracts ignore."""
+    cleared = bytearray(data)
+    for start in (32 * at for at, kind in enumerate(types) if kind == "address"):
+        if cleared[start : start + 12] == PREFIX.rjust(12, b"\0"):
+            cleared[start + 11] = 0
+    return bytes(cleared)
 
 
 def _address(text: str) -> Address:

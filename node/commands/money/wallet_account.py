@@ -234,8 +234,8 @@ def _confirm_and_send(
             done = ask(home.path, TRON_ORDER, agreed, progress=show_progress)
     finally:
         progress.end()
-    fee = f", for a fee of {format_amount(done['sun'])} TRX" if done["sun"] else ""  # a lite node does not report it
-    console.say(f"Confirmed in block {done['block']}{fee}. Transaction {done['txid']}")
+    final = wallet_multisig.describe_confirmation(done["block"], done["sun"], is_unknown=done.get("fee_unknown", False))
+    console.say(f"Confirmed{final}. Transaction {done['txid']}")
     console.result(done)
     return DONE
 

@@ -6,6 +6,7 @@ Batches are received as file descriptors and returned in base64. A batch of 10,0
 import os
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -26,16 +27,20 @@ from node.payouts.batches.prepare import BatchBuilder
 from node.payouts.books.income import ignore_progress
 from node.payouts.multisig.setup import PayoutSetup, check_wanted, read_wanted
 from node.payouts.payrolls.payroll_api import progress_reporter
+from node.store import Key
 from node.tron import routers
 from node.tron.addresses import format_address, parse
+from node.tron.fees import check_balance, fee_of, limit_of, required_sun
 from node.tron.nodes.quorum import BroadcastRefusedError
-from node.tron.outbox import TronOutbox
+from node.tron.outbox import TronOutbox, TronOutboxEntry
 from node.tron.responses import OutcomeState
 from node.tron.transactions import ContractCall, SignedTransaction, draft, txid
 from node.tron.worker_client import Tron
 from node.wallet.signers import select_account
 
 ELSEWHERE_MAX: Final = 1_000
+_PAUSING: Final = "payout pause"
+"""The outbox key prefix of the transactions that pause and resume a router."""
 
 
 class PayoutSetupApi:
@@ -96,23 +101,22 @@ class PayoutPauseApi:
     async def _set_paused(self, *, pause: bool) -> calls.PausePayoutsResult:
         changed = []
         for router in (self._payouts.router, self._payouts.kyc_router):
+            # A command that was interrupted has left its transaction. A second one would fail, and cost its fee.
+            stored = self._outbox.with_prefix((_PAUSING, router))
+            unfinished = [key for key, row in stored.items() if row.state is OutcomeState.WAITING]
+            for key in unfinished:
+                with suppress(UnavailableError):  # one that TRON rejects must not delay an emergency stop
+                    await self._settled(key)
             data = routers.PAUSE if pause else routers.UNPAUSE
             pauser = (await self._tron.view(router, routers.call("pauser()"), self._payouts.treasury)).output[12:]
             own = select_account(self._keys, [Address(pauser)])
             tried = await self._tron.view(router, data, own)
             if await self._is_paused(router) is pause:  # asked second, in case another node has just done it
+                changed += [router.hex()] * bool(unfinished)
                 continue
             if tried.refusal is not None:
                 raise UnavailableError(routers.refusal(tried.output))
-            newest = await self._tron.newest()
-            limit = 2 * tried.energy * (await self._tron.prices()).energy
-            raw = draft(ContractCall(own, router, data), newest.ref, newest.time, newest.time + 600_000, limit)
-            key = ("payout pause", router, txid(raw))
-            await self._outbox.put({key: SignedTransaction(raw, (sign_digest(self._keys[own], txid(raw)),))})
-            try:
-                row = await self._outbox.wait_settled(key)
-            except BroadcastRefusedError as error:
-                raise UnavailableError(f"TRON rejected the transaction: {error}") from error
+            row = await self._send(ContractCall(own, router, data), tried.energy)
             if row.state is OutcomeState.SOLID:
                 changed.append(router.hex())
             elif await self._is_paused(router) is not pause:
@@ -120,6 +124,21 @@ class PayoutPauseApi:
                     f"the router {format_address(router)} is unchanged: {row.reason or 'the transaction expired'}"
                 )
         return {"paused": pause, "changed": changed}
+
+    async def _send(self, call: ContractCall, energy: int) -> TronOutboxEntry:
+        account, prices, newest = await self._tron.fetch_context(call.owner)
+        raw = draft(call, newest.ref, newest.time, newest.time + 600_000, limit_of(energy, prices))
+        required = required_sun([fee_of(raw, account, prices, energy=energy)], account, prices)
+        check_balance("pausing or resuming a router", call.owner, account, required)
+        key = (_PAUSING, call.contract, txid(raw))
+        await self._outbox.put({key: SignedTransaction(raw, (sign_digest(self._keys[call.owner], txid(raw)),))})
+        return await self._settled(key)
+
+    async def _settled(self, key: Key) -> TronOutboxEntry:
+        try:
+            return await self._outbox.wait_settled(key)
+        except BroadcastRefusedError as error:
+            raise UnavailableError(f"TRON rejected the transaction: {error}") from error
 
     async def _is_paused(self, router: Address) -> bool:
         return any((await self._tron.view(router, routers.call("paused()"), self._payouts.treasury)).output)
@@ -215,6 +234,7 @@ class BatchApi:
                     "state": result.sent.state.name.lower(),
                     "done": result.sent.state is OutcomeState.SOLID,
                     "fee": result.sent.fee,
+                    "fee_unknown": result.sent.is_fee_unknown,
                     "reason": result.sent.reason,
                     "paid_by": result.paid_by,
                 }

@@ -24,7 +24,7 @@ from node.runtime.nursery import run_concurrently
 from node.text.amounts import TRX, format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.fees import TronFee, fee_of, out_of_time, total_of
+from node.tron.fees import TronFee, fee_of, limit_of, out_of_time, required_sun, total_of, with_reserve
 from node.tron.reader import BALANCE_OF, ContractRead, read_numbers
 from node.tron.responses import Prices, TronAccount
 from node.tron.transactions import BlockRef, ContractCall, draft
@@ -42,10 +42,6 @@ FIRST_USE_ENERGY: Final = 15_000
 """The extra energy of the first payment of a router of version 1, which creates its daily counter."""
 RETIRING_ENERGY: Final = 6_500
 """The extra energy of the first payment after a migration, which retires the former routers."""
-RESERVE_PERCENT: Final = 3
-"""The energy that must be available beyond what is used, because a call can keep back 1/64 from the token."""
-LIMIT_TIMES: Final = 2
-"""The fee limit as a multiple of the dearest payment. The token's energy factor can rise by 20 % every six hours."""
 SAMPLED: Final = 12
 """The number of accounts per router whose earlier payments are looked up, to learn whether it has ever paid."""
 
@@ -87,13 +83,11 @@ class BatchCosts:
     def safe_limit(self) -> int:
         """Return a fee limit, in sun, that still suffices if a recipient has emptied its account or prices rise."""
         own = max(map(self._router_energy, self.routers)) + FIRST_USE_ENERGY
-        return LIMIT_TIMES * (own + self.to_new) * self.prices.energy
+        return limit_of(own + self.to_new, self.prices)
 
     def burned(self, funded: Sequence[Address], payments: Sequence[PayrollPayment]) -> int:
-        """Return the sun that the treasury must hold to fund the given routers and make the payments."""
-        fees = self._fees(funded, payments)
-        reserve = max((with_reserve(fee.energy) - fee.energy for fee in fees), default=0)
-        return total_of(fees, self.treasury, self.prices, reserve)
+        """Return the most sun that funding the given routers and making the payments burns, as things are."""
+        return required_sun(self._fees(funded, payments), self.treasury, self.prices)
 
     def worst_case(self, funded: Sequence[Address], payments: Sequence[PayrollPayment], fee_limit: int) -> int:
         """Return the sun that is burned if every call exceeds TRON's CPU limit, and so uses up the fee limit."""
@@ -101,15 +95,16 @@ class BatchCosts:
         return total_of(fees, self.treasury, self.prices, reserve=0)
 
     def check_affordable(self, funded: Sequence[Address], payments: Sequence[PayrollPayment]) -> int:
-        """Return the sun that is burned. Raises UnavailableError if the treasury has less."""
-        sun = self.burned(funded, payments)
+        """Return the sun that is burned. Raises UnavailableError if the treasury has too little for the reserve."""
+        emptied = (self.to_new - self.to_old) * any(self.holders[payment.to].balance for payment in payments)
+        sun = required_sun(self._fees(funded, payments), self.treasury, self.prices, emptied=emptied)
         if self.treasury.sun < sun:
             raise UnavailableError(
                 f"these payments burn up to {-(-sun // TRX)} TRX, but the treasury has "
                 f"{format_amount(self.treasury.sun)}: send the rest to {format_address(self.payouts.treasury)}, "
                 "or lend it energy with `lucid-node wallet lend TRX --to ADDRESS`"
             )
-        return sun
+        return self.burned(funded, payments)
 
     def _fees(self, funded: Sequence[Address], payments: Sequence[PayrollPayment]) -> list[TronFee]:
         data = routers.call(_TRANSFER, _NOBODY, 1)
@@ -141,11 +136,6 @@ class BatchCosts:
         call = ContractCall(self.payouts.treasury, self.payouts.usdt, data)
         raw = draft(call, BlockRef(1, Digest(bytes(32))), _FAR_MS, _FAR_MS + 1, 15_000 * TRX, SIGNING)
         return fee_of(raw, self.treasury, self.prices, energy=energy, signatures=NEEDED)
-
-
-def with_reserve(energy: int) -> int:
-    """Return the energy that must be available to a payment that uses `energy`."""
-    return energy * (100 + RESERVE_PERCENT) // 100
 
 
 async def measure_costs(

@@ -11,7 +11,7 @@ from node.exits import CheckFailedError, UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import BatchFile, PayrollBatch, PayrollOrder, PayrollPayment, net, to_attest
 from node.payouts.batches.chain_state import RouterState, TokenHolder, read_holders, read_routers
-from node.payouts.batches.estimate import find_one_off, measure_costs, with_reserve
+from node.payouts.batches.estimate import find_one_off, measure_costs
 from node.payouts.batches.kyc import is_attested_by
 from node.payouts.batches.paid_elsewhere import PaidBy, find_made, wait_paid_elsewhere
 from node.payouts.multisig.signing_rule import SigningRule
@@ -19,6 +19,7 @@ from node.payouts.multisig.treasury import payment_rule
 from node.text.amounts import format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
+from node.tron.fees import with_reserve
 from node.tron.reader import ContractRead, ask_each, read_balance, read_numbers
 from node.tron.transactions import ContractCall, read, txid
 from node.tron.worker_client import Tron

@@ -27,9 +27,9 @@ from node.payouts.multisig.treasury import payment_rule
 from node.text.amounts import format_amount
 from node.tron import routers
 from node.tron.addresses import format_address
-from node.tron.fees import MARGIN_PERCENT, fee_of, out_of_time, total_of
+from node.tron.fees import LIMIT_TIMES, fee_of, out_of_time, required_sun, total_of
 from node.tron.outbox import TronOutbox, TronOutboxEntry
-from node.tron.reader import read_balance
+from node.tron.reader import energy_to_empty, read_balance
 from node.tron.router_state import pending_change, read_router, settings_of, version_of
 from node.tron.transactions import EXPIRES_MS_MAX, ContractCall, SignedTransaction, draft, read, signer_of, txid
 from node.tron.worker_client import Tron
@@ -37,14 +37,16 @@ from node.tron.worker_client import Tron
 ROUTER_ENERGY: Final = 70_000
 PREDECESSOR_ENERGY: Final = 5_000
 """The most energy that a router adds to a token transfer, and that each former router adds (contracts/energy.json)."""
-LIMIT_FACTOR: Final = 2
-"""A new order's fee limit as a multiple of the estimate. A reviewer accepts up to twice that, as prices change."""
+MARGIN_PERCENT: Final = 25
+"""What every release adds to an order's energy. A reviewer accepts fee limits from one to four times the sum."""
 
 
 class _OrderCosts(NamedTuple):
     energies: Sequence[int]
     """The most energy that each call takes."""
     price: int
+    emptied: int
+    """The extra energy of a payment if its recipient empties its account first."""
 
     @property
     def limit(self) -> int:
@@ -103,7 +105,7 @@ class TreasuryOrderApi:
         plan = await self._planner.plan(request.args)
         costs = await self._estimate(plan)
         newest = await self._tron.newest()
-        terms = newest.ref, newest.time, newest.time + LASTS_MS, LIMIT_FACTOR * costs.limit, SIGNING
+        terms = newest.ref, newest.time, newest.time + LASTS_MS, LIMIT_TIMES * costs.limit, SIGNING
         return await self._report(plan, costs, [SignedTransaction(draft(call, *terms), ()) for call in plan.calls])
 
     async def _review(self, request: Request[order_calls.TreasuryOrder]) -> order_calls.OrderReview:
@@ -140,19 +142,21 @@ class TreasuryOrderApi:
                 "carried out or overtaken by another; see `lucid-node treasury statement` before you create a new one"
             )
         costs = await self._estimate(plan)
-        if not all(costs.limit <= one.fee_limit <= 2 * LIMIT_FACTOR * costs.limit for one in drafts):
+        if not all(costs.limit <= one.fee_limit <= 2 * LIMIT_TIMES * costs.limit for one in drafts):
             raise CheckFailedError("this order's fee limit does not fit today's price of energy: create a new one")
         return await self._report(plan, costs, transactions)
 
     async def _estimate(self, plan: OrderPlan) -> _OrderCosts:
         """Simulate a plan. An unfunded router would revert, so a direct transfer stands in for its payments."""
         energies = [await self._simulate(plan.calls[0])]
+        emptied = 0
         if plan.recipient is not None:
             direct = await self._simulate(plan.calls[0]._replace(data=routers.call(TRANSFER, plan.recipient, 1)))
             added = ROUTER_ENERGY + PREDECESSOR_ENERGY * len(self._payouts.former_routers)
             energies += [direct + added] * (len(plan.calls) - 1)
+            emptied = max(0, await energy_to_empty(self._tron, self._payouts.usdt, self._payouts.treasury) - direct)
         price = (await self._tron.prices()).energy
-        return _OrderCosts([energy * (100 + MARGIN_PERCENT) // 100 for energy in energies], price)
+        return _OrderCosts([energy * (100 + MARGIN_PERCENT) // 100 for energy in energies], price, emptied)
 
     async def _simulate(self, call: ContractCall) -> int:
         """Return a call's energy. Raises UnavailableError if it would fail."""
@@ -171,10 +175,10 @@ class TreasuryOrderApi:
             for signed, energy in zip(transactions, costs.energies, strict=True)
         ]
         sun = total_of(fees, treasury, prices, reserve=0)
-        if treasury.sun < sun:
+        if treasury.sun < (required := required_sun(fees, treasury, prices, emptied=costs.emptied)):
             raise UnavailableError(
-                f"this order needs {format_amount(sun)} TRX, but the treasury has {format_amount(treasury.sun)}: "
-                f"send the rest to {format_address(self._payouts.treasury)}"
+                f"this order needs {format_amount(required)} TRX, but the treasury has "
+                f"{format_amount(treasury.sun)}: send the rest to {format_address(self._payouts.treasury)}"
             )
         limits = [read(signed.raw).fee_limit for signed in transactions]
         worst = [out_of_time(fee, limit, treasury, prices) for fee, limit in zip(fees, limits, strict=True)]

@@ -10,7 +10,7 @@ the same transactions, so nothing is paid twice.
 The options are checked first, because a mistake that is found later has already cost the fees.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -124,8 +124,24 @@ class PayoutSetup:
         self.treasury = address_of(self._first_key)
 
     async def costs(self) -> int:
-        """Return the most that the set-up can cost the founder's account, in sun (millionths of a TRX)."""
-        return (await self._tron.prices()).permissions + TREASURY_SPARE + 2 * DEPLOY_MOST
+        """Return the most that the remaining steps can cost the founder's account, in sun (millionths of a TRX)."""
+        prices = await self._tron.prices()
+        funding = prices.permissions + TREASURY_SPARE + prices.activation
+        return await self._remaining(
+            {("treasury",): funding, ("router",): DEPLOY_MOST - prices.activation, ("kyc_router",): DEPLOY_MOST}
+        )
+
+    async def _remaining(self, steps: Mapping[Key, int]) -> int:
+        """Add up the costs of the steps that the account's balance does not show yet."""
+        total = 0
+        for step, sun in steps.items():
+            row = self._outbox.status((FOUNDING, *step))
+            if row is None or row.state not in OPEN:
+                total += sun
+            elif row.state is OutcomeState.WAITING:
+                (outcome,) = await self._tron.locate([(row.txid, transactions.read(row.raw).expires_ms)])
+                total += 0 if outcome.is_accepted else sun
+        return total
 
     async def run(self, genesis: Digest, wanted: PayoutsWanted) -> Payouts:
         """Run the set-up steps that are not done yet, and return the payout settings for the network file.
@@ -156,9 +172,15 @@ class PayoutSetup:
             wanted.first_month,
         )
 
-    async def replacement_costs(self) -> int:
-        """Return the most that `replace_routers` can cost the founder's account, in sun."""
-        return 2 * DEPLOY_MOST
+    async def replacement_costs(self, payouts: Payouts, settings: routers.RouterSettings) -> int:
+        """Return the most that the remaining steps of `replace_routers` can cost the founder's account, in sun."""
+        attempt = keccak256(await self._replacement(payouts, settings))
+        return await self._remaining({("router", attempt): DEPLOY_MOST, ("kyc_router", attempt): DEPLOY_MOST})
+
+    async def _replacement(self, payouts: Payouts, settings: routers.RouterSettings) -> bytes:
+        pairs = list(zip(payouts.all_routers[::2], payouts.all_routers[1::2], strict=True))
+        earlier = await direct_predecessors(self._tron, pairs)
+        return routers.plain_router_2(payouts.usdt, payouts.treasury, settings, earlier)
 
     async def replace_routers(
         self, payouts: Payouts, compliance: Address, pauser: Address, caps: routers.Caps
@@ -168,13 +190,11 @@ class PayoutSetup:
         They do nothing until the treasury uses them. Repeating the call with the same values deploys nothing more.
         Raises UnavailableError or UsageError.
         """
-        pairs = list(zip(payouts.all_routers[::2], payouts.all_routers[1::2], strict=True))
-        earlier = await direct_predecessors(self._tron, pairs)
         settings = routers.RouterSettings(compliance, pauser, caps)
-        code = routers.plain_router_2(payouts.usdt, payouts.treasury, settings, earlier)
+        code = await self._replacement(payouts, settings)
         attempt = (keccak256(code),)
         if self._outbox.status((FOUNDING, "router", *attempt)) is None:
-            await self._check_balance("replacing the routers", await self.replacement_costs())
+            await self._check_balance("replacing the routers", await self.replacement_costs(payouts, settings))
         router = await self._deploy("router", code, attempt)
         return router, await self._deploy("kyc_router", routers.kyc_router_2(router), attempt)
 
@@ -221,6 +241,8 @@ class PayoutSetup:
                 f"an unfinished set-up used different values for the step “{name}”: "
                 "repeat the command with the same options"
             )
+        else:
+            self._outbox.retry([key])
         try:
             row = await self._outbox.wait_settled(key)
         except BroadcastRefusedError as error:

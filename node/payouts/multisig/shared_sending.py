@@ -7,6 +7,7 @@ from typing import Final
 import trio
 
 from node.exits import CommandError, UnavailableError
+from node.payouts.multisig.expiry import describe_expiry
 from node.tron.nodes.quorum import BroadcastRefusedError
 from node.tron.outbox import TronOutbox, TronOutboxEntry
 from node.tron.responses import Outcome, OutcomeState
@@ -33,9 +34,8 @@ async def send_shared(
             raise
         outcome = elsewhere
     if outcome.state is not OutcomeState.SOLID:
-        raise UnavailableError(
-            f"TRON did not execute the transaction: {outcome.reason or 'it expired, so create a new one'}"
-        )
+        why = describe_expiry(raw) if outcome.state is OutcomeState.EXPIRED else outcome.reason
+        raise UnavailableError(f"TRON did not execute the transaction: {why}")
     return outcome
 
 
@@ -59,8 +59,8 @@ async def _wait_if_included(tron: Tron, raw: bytes, block_s: float) -> Outcome |
     """Return the final outcome of a transaction that is in a block; None if it is in none, or TRON does not say."""
     await trio.sleep(2 * block_s)  # a node's state includes the transactions that wait for the next block
     with suppress(UnavailableError):
-        while await tron.is_included(txid(raw)):
-            if (outcome := await _outcome(tron, raw)).state in _IN_A_BLOCK:
+        while (outcome := (await tron.locate([(txid(raw), read(raw).expires_ms)]))[0]).is_included:
+            if outcome.state in _IN_A_BLOCK:
                 return outcome
             if outcome.reason:
                 break

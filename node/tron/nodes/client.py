@@ -25,6 +25,7 @@ from node.tron.nodes.connection import ANSWER_S, TronConnection
 from node.tron.nodes.event_reader import EventReader
 from node.tron.nodes.receipts import ReceiptReader
 from node.tron.responses import (
+    BUSY,
     BadTronResponseError,
     OutOfTimeError,
     Prices,
@@ -32,11 +33,9 @@ from node.tron.responses import (
     SolidView,
     TronAccount,
     as_object,
-    decode_message,
 )
 from node.tron.transactions import SignedTransaction, txid
 
-BUSY: Final = {"SERVER_BUSY", "NO_CONNECTION", "NOT_ENOUGH_EFFECTIVE_CONNECTION", "BLOCK_UNSOLIDIFIED"}
 REFUSALS_MAX: Final = 20_000
 """How many refusals are remembered, which is enough for two batches."""
 SLOW_TRIES: Final = 3
@@ -91,7 +90,7 @@ class TronNode:
             "try again later, or use a faster node"
         )
 
-    async def solid_view(self, contract: Address, data: bytes, caller: Address) -> SolidView:
+    async def solid_view(self, contract: Address | None, data: bytes, caller: Address) -> SolidView:
         """Simulate a contract call on the final state, and return its output with the solid blocks before and after."""
         first = await self.chain.solid()
         body = _call(contract, data, caller, 0)
@@ -115,9 +114,9 @@ class TronNode:
         name = txid(signed.raw)
 
         def read(response: Any) -> str | None:
-            code, message = str(as_object(response).get("code", "")), decode_message(response.get("message"))
-            if response.get("result") is True or message == "Dup transaction.":
+            if (refusal := responses.broadcast_in(response)) is None or refusal[1] == "Dup transaction.":
                 return None
+            code, message = refusal
             if code in BUSY or not code:
                 raise BadTronResponseError(f"{code} {message}".strip() or "it has neither a result nor a code")
             if code == "DUP_TRANSACTION_ERROR":

@@ -25,6 +25,7 @@ from node.tron.responses import (
     SolidView,
     TronAccount,
     TronLog,
+    Whereabouts,
 )
 from node.tron.transactions import SignedTransaction
 
@@ -223,10 +224,6 @@ class TronNodes:
                 raise BroadcastRefusedError("; ".join(refused))
             raise UnavailableError("; ".join(failed))
 
-    async def is_included(self, name: Digest) -> bool:
-        """Return whether both nodes have a transaction in a block, which need not be final."""
-        return all(has for _, has in await self._collect(lambda node: node.receipts.is_included(name)))
-
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         """Return a transaction's outcome, which is WAITING until both nodes report a final one.
 
@@ -237,17 +234,19 @@ class TronNodes:
             raise UnavailableError(outcome.reason)
         return outcome
 
-    async def outcomes(self, asked: Sequence[tuple[Digest, int]]) -> list[Outcome]:
+    async def outcomes(self, asked: Sequence[tuple[Digest, int]], *, locate: bool = False) -> list[Outcome]:
         """Return the outcomes of transactions, given by ID and expiry.
 
-        One that cannot be proven does not hold up the others: it is WAITING and has a reason.
+        One that cannot be proven does not hold up the others: it is WAITING and has a reason. With `locate`, a waiting
+        one is in a block only if both nodes say so, and pending if either has it.
         """
-        answers = await self._collect(lambda node: node.receipts.outcomes(asked))
+        answers = await self._collect(lambda node: node.receipts.outcomes(asked, locate=locate))
         (first, ones), (second, others) = answers[0], answers[-1]
         outcomes = []
         for (name, _), one, other in zip(asked, ones, others, strict=True):
             if waiting := [outcome for outcome in (one, other) if outcome.state is OutcomeState.WAITING]:
-                outcomes.append(max(waiting, key=lambda outcome: outcome.reason))
+                undecided = max(waiting, key=lambda outcome: outcome.reason)
+                outcomes.append(undecided._replace(whereabouts=_whereabouts(one, other)) if locate else undecided)
                 continue
             for node in self._nodes:
                 node.receipts.forget(name)
@@ -258,6 +257,12 @@ class TronNodes:
                     Outcome(OutcomeState.WAITING, reason=_disagreement("a transaction", first, one, second, other))
                 )
         return outcomes
+
+
+def _whereabouts(one: Outcome, other: Outcome) -> Whereabouts:
+    if one.is_included and other.is_included:
+        return Whereabouts.BLOCK
+    return Whereabouts.POOL if one.is_accepted or other.is_accepted else Whereabouts.UNSEEN
 
 
 def _is_same_outcome(one: Outcome, other: Outcome) -> bool:

@@ -4,6 +4,9 @@
     eth_getTransactionReceipt                 open on a lite node, but without the fee and the reason for a failure
     gettransactionbyid, eth_getTransactionByHash      the transaction itself, also if the node keeps no receipts
 
+`outcomes` alone decides this, from blocks and receipts. The response to a broadcast never does: a node refuses a
+transaction that has taken effect if it has expired since, or if it has taken its own signers' rights away.
+
 A missing receipt proves nothing: with `transHistory.switch = "off"` every receipt is missing. A transaction has expired
 only if the node has every block that could contain it, and its index of transactions does not list it.
 
@@ -22,7 +25,7 @@ from node.runtime.nursery import run_concurrently
 from node.tron import responses
 from node.tron.nodes.chain_reader import BlocksPrunedError, ChainReader
 from node.tron.nodes.connection import ApiClosedError, TronConnection
-from node.tron.responses import BlockAt, Outcome, OutcomeState, as_object
+from node.tron.responses import BlockAt, Outcome, OutcomeState, Whereabouts, as_object
 from node.tron.transactions import EXPIRES_MS_MAX
 
 PENDING: Final = Outcome(OutcomeState.WAITING)
@@ -43,11 +46,19 @@ class ReceiptReader:
         self._final: dict[Digest, Outcome] = {}
         """The final outcomes that wait for another node's, so that they are requested only once."""
 
-    async def outcomes(self, asked: Sequence[tuple[Digest, int]]) -> list[Outcome]:
+    async def outcomes(self, asked: Sequence[tuple[Digest, int]], *, locate: bool = False) -> list[Outcome]:
         """Return the outcomes of transactions, given by ID and expiry. Call `forget` once one has been used.
 
-        An outcome that the node cannot prove is WAITING and has a reason.
+        An outcome that the node cannot prove is WAITING and has a reason. `locate` adds the whereabouts of those that
+        are waiting, for a further request each.
         """
+        outcomes = await self._final_outcomes(asked)
+        if not locate:
+            return outcomes
+        pairs = zip(asked, outcomes, strict=True)
+        return await run_concurrently(*[partial(self._locate, name, outcome) for (name, _), outcome in pairs])
+
+    async def _final_outcomes(self, asked: Sequence[tuple[Digest, int]]) -> list[Outcome]:
         lookups = await run_concurrently(*[partial(self._lookup, name) for name, _ in asked])
         if all(lookups):
             return lookups
@@ -57,9 +68,23 @@ class ReceiptReader:
             for outcome, (name, expires_ms) in zip(lookups, asked, strict=True)
         ]
 
-    async def is_included(self, name: Digest) -> bool:
-        """Return whether a block contains a transaction, even one that is not final."""
-        return await self._connection.call("eth_getTransactionByHash", ["0x" + name.hex()], bool)
+    async def _locate(self, name: Digest, outcome: Outcome) -> Outcome:
+        if outcome.state is not OutcomeState.WAITING:
+            return outcome
+        try:
+            number = await self._block_number(name)
+        except UnavailableError:  # JSON-RPC may be off
+            body = {"value": name.hex()}
+            if not await self._connection.ask("wallet/gettransactionbyid", body, as_object):
+                return outcome
+            receipt = await self._connection.ask("wallet/gettransactioninfobyid", body, as_object)
+            number = 1 if receipt else 0
+        if number is None:
+            return outcome
+        return outcome._replace(whereabouts=Whereabouts.BLOCK if number else Whereabouts.POOL)
+
+    async def _block_number(self, name: Digest) -> int | None:
+        return await self._connection.call("eth_getTransactionByHash", ["0x" + name.hex()], responses.block_number_in)
 
     def forget(self, name: Digest) -> None:
         """Drop a cached outcome."""
@@ -113,7 +138,7 @@ class ReceiptReader:
         is_doubted = self._keeps_receipts is False or (not self._keeps_receipts and self._misses % DOUBT_AFTER == 0)
         if not is_overdue and not is_doubted:
             return PENDING
-        transaction = await self._find_transaction(name, solid)
+        transaction = await self.find_transaction(name, solid)
         if transaction is PENDING:
             return PENDING
         if (transaction is not None or is_overdue) and (late := await self._lookup(name)) is not None:
@@ -130,7 +155,7 @@ class ReceiptReader:
             return Outcome(OutcomeState.WAITING, reason=f"the transaction may have been executed, but {error}")
         return Outcome(OutcomeState.EXPIRED)
 
-    async def _find_transaction(self, name: Digest, solid: BlockAt) -> Outcome | None:
+    async def find_transaction(self, name: Digest, solid: BlockAt) -> Outcome | None:
         """Return the result that a transaction's block records, PENDING if that is not final, or None."""
         if not self._is_closed:
 
@@ -139,11 +164,7 @@ class ReceiptReader:
 
             with suppress(ApiClosedError):
                 return await self._connection.ask("walletsolidity/gettransactionbyid", {"value": name.hex()}, read)
-        number = await self._connection.call(
-            "eth_getTransactionByHash",
-            ["0x" + name.hex()],
-            lambda result: None if result is None else responses.quantity(result, "blockNumber"),
-        )
+        number = await self._block_number(name)
         if number is None:
             return None
         if not 0 < number <= solid.ref.number:

@@ -1,4 +1,4 @@
-"""Checks a TRON node against what payouts need from it. It only reads.
+"""Checks a TRON node against what payouts need from it. It spends nothing.
 
 Source: docs/reference/payouts.md, "Requirements".
 """
@@ -11,7 +11,8 @@ import trio
 
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError
-from node.tron.responses import BlockAt, quantity
+from node.tron.responses import BUSY, BlockAt, broadcast_in, quantity
+from node.tron.transactions import SignedTransaction, TrxTransfer, draft
 
 if TYPE_CHECKING:
     from node.tron.nodes.client import TronNode  # imports httpcore, which the daemon does not need
@@ -36,7 +37,7 @@ class TronProblem(NamedTuple):
     message: str
 
 
-REQUIREMENTS: Final = ("reach", "network", "sync", "calls", "receipts", "history", "events")
+REQUIREMENTS: Final = ("reach", "network", "sync", "sending", "calls", "receipts", "history", "events")
 
 
 class NodeCheck:
@@ -56,6 +57,7 @@ class NodeCheck:
         with trio.move_on_after(CHECK_S) as scope:
             if await self._passes("reach", self._reach) and await self._passes("network", self._network):
                 await self._passes("sync", self._sync)
+                await self._passes("sending", self._sending)
                 await self._passes("calls", self._calls)
                 await self._passes("receipts", self._receipts)
                 await self._passes("history", self._history)
@@ -99,12 +101,25 @@ class NodeCheck:
                 "until it has caught up, or use another node"
             )
 
+    async def _sending(self) -> None:
+        """Broadcast an unsigned transaction that has expired. java-tron looks at its own state before it refuses it."""
+        node, solid = self._node, self._solid
+        await node.account(_NOBODY)
+        raw = draft(TrxTransfer(_NOBODY, _NOBODY, 0), solid.ref, solid.time, solid.time)
+        body = {"transaction": SignedTransaction(raw, ()).wire.hex()}
+        refusal = await node.connection.ask("wallet/broadcasthex", body, broadcast_in)
+        code, message = refusal or ("", "")
+        if code in BUSY:
+            raise UnavailableError(
+                f"the TRON node {node.name} accepts no transactions ({node.connection.quote(f'{code}: {message}')}), "
+                "because it has too few peers or is overloaded: check its connection to TRON, or use another node"
+            )
+
     async def _calls(self) -> None:
-        if self._token is None:
-            await self._node.view(None, b"\0", _NOBODY)  # the deployment of an empty contract
-        else:
-            await self._node.view(self._token, _DECIMALS, _NOBODY)
-            await self._node.solid_view(self._token, _DECIMALS, _NOBODY)
+        # Without a token, the call deploys an empty contract.
+        data = b"\0" if self._token is None else _DECIMALS
+        await self._node.view(self._token, data, _NOBODY)
+        await self._node.solid_view(self._token, data, _NOBODY)
 
     async def _receipts(self) -> None:
         transactions = await self._node.chain.transactions(self._solid.ref.number) if self._solid.ref.number else []
@@ -114,6 +129,7 @@ class NodeCheck:
                 f"the TRON node {self._node.name} keeps no receipts, and therefore no events: set "
                 'storage.transHistory.switch = "on" in java-tron, or use another node'
             )
+        await self._node.receipts.find_transaction(name, self._solid)
 
     async def _history(self) -> None:
         since = Millis(self._solid.time - HISTORY_DAYS * _DAY_MS)

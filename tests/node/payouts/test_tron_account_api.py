@@ -128,7 +128,7 @@ async def test_commands_quote_the_fee_and_act_only_after_confirmation(tmp_path: 
         assert code == 0
         assert format_address(ME) in said
         assert re.search(r"USDT +50\n  TRX +500, and 0 staked", said)
-        assert "Sending USDT costs 1.3853 TRX now, or 2.8853 TRX to an account that has no USDT yet." in said
+        assert "Sending USDT costs 1.3814 TRX now, or 2.8814 TRX to an account that has no USDT yet." in said
         assert "Only one TRON node was queried" in said
 
         to = ("--to", f" {format_address(PAYEE)} ")
@@ -138,10 +138,10 @@ async def test_commands_quote_the_fee_and_act_only_after_confirmation(tmp_path: 
         assert await on.usdt(PAYEE) == 0
         code, said = await run_command("withdraw", "12.5", *to, "--yes")
         assert said.startswith(
-            f"12.5 USDT will be sent to {format_address(PAYEE)}.\nThis costs 2.8853 TRX, "
-            "for 28853 energy and 345 bytes; another 0.345 TRX"
+            f"12.5 USDT will be sent to {format_address(PAYEE)}.\nThis costs 2.8814 TRX, "
+            "for 28814 energy and 345 bytes; another 0.345 TRX"
         )
-        assert re.search(r"Confirmed in block \d+, for a fee of 2\.8853 TRX\. Transaction [0-9a-f]{64}\n$", said)
+        assert re.search(r"Confirmed in block \d+, for a fee of 2\.8814 TRX\. Transaction [0-9a-f]{64}\n$", said)
         assert await on.usdt(PAYEE) == 12_500_000
         assert (await run_command("withdraw", "all", "--to", format_address(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
             "copy the address again"

@@ -91,6 +91,8 @@ class FlakyTron:
             raise UnavailableError("nobody answers")
         return [self.outcome(*one) for one in wanted]
 
+    locate = outcomes
+
     def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         for number, block in enumerate(self.blocks[: self.solid + 1]):
             if name in block:
@@ -118,7 +120,7 @@ async def start_outbox(store: MemoryStore, tron: Any) -> TronOutbox:
     return box
 
 
-async def test_each_payment_is_made_once_despite_crashes_and_forks() -> None:
+async def test_each_payment_is_made_once_despite_crashes_and_forks(autojump_clock: Any) -> None:
     # A single run may have no crash at all; thirty runs cover every crash point.
     assert sum([await pay_with_faults(seed) for seed in range(30)]) > 60
 
@@ -265,6 +267,8 @@ class CountingTron:
         self.requests += len(wanted) + (min(ages) < 57)  # a missing receipt makes the client ask for the solid block
         return [Outcome(OutcomeState.SOLID if age >= 57 else OutcomeState.WAITING) for age in ages]
 
+    locate = outcomes
+
 
 @pytest.mark.parametrize(("count", "drops", "most"), [(41, 0, 2.6), (300, 0, 2.3), (41, 3, 3.2), (41, 41, 5)])
 async def test_transaction_costs_about_two_requests(autojump_clock: Any, count: int, drops: int, most: float) -> None:
@@ -287,7 +291,7 @@ async def test_rejected_transactions_are_reported_at_once_and_resent_sparingly(a
     async with trio.open_nursery() as nursery:
         nursery.start_soon(box.run)
         await box.put({key: transfer(key[0]) for key in keys})
-        with trio.fail_after(3), pytest.raises(BroadcastRefusedError, match="resource insufficient"):
+        with trio.fail_after(6), pytest.raises(BroadcastRefusedError, match="resource insufficient"):
             await box.wait_settled(keys[0])
         await trio.sleep(3_600)
         assert tron.requests < 3_600
