@@ -617,7 +617,8 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         ),
         "access.suspended": Advice(
             "Since the restore, your devices are not allowed to connect.",
-            "Confirm each device that you still trust, and revoke the others.",
+            "Repeat any later change of a password or of rights. Then confirm each device that you still trust, and "
+            "revoke the others.",
             "/access",
         ),
         "access.clock": Advice(
@@ -685,6 +686,11 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
         "signers.pending": Advice(
             "The elected signers do not control the treasury yet.", "Ask the current signers to change that."
         ),
+        "signers.replaced": Advice(
+            "A signer of the treasury was replaced without a vote.",
+            "Ask the signers why, and elect the new one.",
+            "/payouts/signers",
+        ),
         "signers.no_tron": Advice(
             "You have a role in the treasury, but no TRON nodes.", "Enter two in the settings.", "/settings/advanced"
         ),
@@ -720,6 +726,7 @@ BY_SUBJECT: Final[Mapping[str, Mapping[str, Advice]]] = {
             "A TRON node belongs to another TRON network.", "Replace it with another node.", "/settings/advanced"
         ),
         "tron.sync": Advice("A TRON node is more than 10 minutes behind.", "Wait until it has caught up."),
+        "tron.sending": Advice("A TRON node does not report accounts or accept transactions.", _FOLLOW_DETAILS),
         "tron.calls": Advice(
             "A TRON node does not simulate contract calls.", "Set `vm.supportConstant = true` on that node."
         ),

@@ -38,6 +38,7 @@ class PassedFile(TypedDict):
     noted: int
     expires: int
     changes_signers: NotRequired[bool]
+    is_emergency: NotRequired[bool]
 
 
 PASSED_FILE: Final = StateFile(

@@ -207,6 +207,7 @@ RULES: Final = (
         "SignaturesMissing", Severity.INFO, "a file is not signed or not sent yet", ("signatures.missing",), 6 * HOUR_MS
     ),
     AlertRule("SignersDiffer", Severity.WARNING, "the treasury's signers differ from the vote", ("signers.change",)),
+    AlertRule("SignerReplaced", Severity.WARNING, "a signer was replaced without a vote", ("signers.replaced",)),
 )
 OF_DAEMON: Final = frozenset(
     {

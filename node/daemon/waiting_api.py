@@ -1,15 +1,17 @@
 """The handler that lists what waits for the node's owner."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 import trio
 
+from consensus.ids import Address
 from node.accounts.account_names import member_names
 from node.chain.follower import Chain
 from node.chain.outbox import Outbox
 from node.chain.pool_api import PoolApi
 from node.chain.voting.governance_api import GovernanceApi
+from node.chain.voting.governance_calls import ProposalRow
 from node.control.declaration import NoFields
 from node.control.server import Request
 from node.daemon.context import DaemonContext
@@ -20,6 +22,8 @@ from node.health.waiting.listing import with_stored_items
 from node.health.waiting.network import endorsement_items, pool_items, proposal_items, revision_items
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms, newer
+from node.payouts.multisig.signer_advice import stored_removals
+from node.tron.addresses import parse
 
 _CHAIN_S: Final = 10.0
 """How long `status` is kept waiting for the proposals."""
@@ -65,5 +69,13 @@ class WaitingApi:
         ]
         if proposals := await self._governance.open_proposals():
             names = await trio.to_thread.run_sync(member_names, self._context.opened.home)
-            items += proposal_items(proposals, self._account, names)
+            removed = await trio.to_thread.run_sync(self._removed_keys, proposals, names)
+            items += proposal_items(proposals, self._account, names, removed)
         return items
+
+    def _removed_keys(self, proposals: Sequence[ProposalRow], names: Mapping[Address, str]) -> dict[str, str]:
+        home = self._context.opened.home
+        return {
+            row["proposal"]: stored_removals(home, [*map(parse, row["change"].get("signers", ()))], names)
+            for row in proposals
+        }

@@ -6,6 +6,7 @@ USDT amounts are in millionths (µUSDT), and TRX amounts in sun (millionths of a
 from typing import Annotated, Final, NotRequired, TypedDict
 
 from node.control.declaration import SOCKET_ONLY, DaemonCall, Hex, HttpRoute, NoFields, Time
+from node.payouts.multisig.view_calls import KeyRemoval
 
 
 class PayrollArguments(TypedDict):
@@ -205,6 +206,7 @@ TronOrderResult = TypedDict(
     {
         "sun": Annotated[int, "The fee: estimated with `look`, otherwise as paid."],
         "energy": int,
+        "fee_unknown": NotRequired[Annotated[bool, "True if the TRON nodes report no fee. `sun` is then 0."]],
         "txid": NotRequired[Annotated[Hex, "Absent with `look`, like `block`."]],
         "block": NotRequired[int],
         "do": NotRequired[Annotated[str, "Absent for a repeated order, like the fields below."]],
@@ -465,6 +467,7 @@ class BatchTransaction(TypedDict):
     state: Annotated[str, "`waiting`, `solid`, `failed` or `expired`."]
     done: bool
     fee: int
+    fee_unknown: NotRequired[Annotated[bool, "True if the TRON nodes report no fee. `fee` is then 0."]]
     reason: str
     paid_by: Annotated[
         str | None,
@@ -495,16 +498,31 @@ SEND_BATCH: Final = DaemonCall(
 )
 
 
+_Restored = Annotated[list[str], "ADDRESS:DATE for each key that is to come back although it was removed on that date."]
+
+
+class TreasurySignersArguments(TypedDict):
+    """The arguments of `treasury_signers`."""
+
+    replace: NotRequired[Annotated[list[str], "The TRON addresses of a stolen key and its successor, without a vote."]]
+    restore: NotRequired[_Restored]
+    look: NotRequired[Annotated[bool, "Build no transaction."]]
+
+
 class TreasurySigners(TypedDict):
     """The result of `treasury_signers`."""
 
     present: Annotated[list[Hex], "The accounts that control the treasury."]
     voted: Annotated[list[Hex], "The elected signers."]
-    raw: Annotated[Hex | None, "The transaction that two present signers must sign; null if nothing has to change."]
+    raw: Annotated[Hex | None, "The transaction that two present signers must sign; null if TRON should not change."]
+    removed: NotRequired[Annotated[list[KeyRemoval], "The keys that were taken off the treasury outside a vote."]]
 
 
 TREASURY_SIGNERS: Final = DaemonCall(
-    "treasury_signers", NoFields, TreasurySigners, "Compare the treasury's signers with the elected ones."
+    "treasury_signers",
+    TreasurySignersArguments,
+    TreasurySigners,
+    "Compare the treasury's signers with the elected ones.",
 )
 
 
@@ -513,6 +531,7 @@ class SigningArguments(TypedDict):
 
     raw: Annotated[Hex, "The transaction's raw data."]
     emergency: NotRequired[Annotated[bool, "True to set the members' vote on the treasury's signers aside."]]
+    restore: NotRequired[_Restored]
 
 
 class SigningTerms(TypedDict):
@@ -523,6 +542,7 @@ class SigningTerms(TypedDict):
     elected: Annotated[list[Hex] | None, "Only these accounts may sign; null if no vote applies."]
     problem: Annotated[str | None, "Why it must not be signed."]
     unchecked: Annotated[str | None, "What it could not be compared with, and why."]
+    caution: NotRequired[Annotated[str, "A drawback that does not forbid signing."]]
 
 
 REVIEW_SIGNING: Final = DaemonCall(
@@ -530,6 +550,20 @@ REVIEW_SIGNING: Final = DaemonCall(
     SigningArguments,
     SigningTerms,
     "Compare a transaction with the vote and with the signers on TRON.",
+)
+
+
+class OwnSignature(TypedDict):
+    """The result of `sign_signer_change`."""
+
+    signature: Hex
+
+
+SIGN_SIGNER_CHANGE: Final = DaemonCall(
+    "sign_signer_change",
+    SigningArguments,
+    OwnSignature,
+    "Review a change of the treasury's signers, and sign it with this node's account.",
 )
 
 
@@ -545,6 +579,7 @@ class SendSignedResult(TypedDict):
     txid: Hex
     block: int
     fee: Annotated[int, "In sun."]
+    fee_unknown: NotRequired[Annotated[bool, "True if the TRON nodes report no fee. `fee` is then 0."]]
     elsewhere: NotRequired[Annotated[bool, "True if another node has sent it."]]
     unneeded: NotRequired[Annotated[str, "Why it was not sent, although its purpose is met. `block` is then 0."]]
 

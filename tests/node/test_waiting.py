@@ -116,6 +116,15 @@ STATES = {
         ["carol"],
     ),
     "signers elected": (id, {"elected": ["ann", "carol", "dave"]}, "signers.change", SIGNING),
+    "signer replaced without a vote": (
+        id,
+        {
+            "signers": [ADDRESSES[signer] for signer in ("ann", "carol", "dave")],
+            "removed": [{"key": ADDRESSES["bob"], "date": "2027-01-05", "source": "votes"}],
+        },
+        "signers.replaced",
+        EVERYONE,
+    ),
     "successor waits": (id, {"elected": ["ann", "carol", "dave"]}, "signers.pending", []),
     "successor lacks TRON nodes": (id, {"elected": ["ann", "carol", "dave"]}, "signers.no_tron", []),
     "routers paused": (id, {"is_paused": True}, "routers.paused", ["ann"]),

@@ -144,6 +144,24 @@ async def signers_of(views: GovernanceViews, head: Digest) -> list[Address]:
     return [Address(bytes.fromhex(signer[2:])) for signer in signers if int(signer, 16)]
 
 
+async def elections(
+    views: GovernanceViews, chain: LogSource, head: Digest, oldest: int
+) -> tuple[list[list[Address]], bool]:
+    """Return the signers that each vote from block `oldest` on has appointed, and whether no earlier vote has."""
+    registry = ADDRESSES["SignerRegistry"]
+    (output,) = await views.calls(head, registry, [calldata("SignerRegistry", "generation")])
+    if (count := number_of(output or b"")) <= 1:
+        return [await signers_of(views, head)] * count, True
+    rotated = "0x" + topic("SignerRegistry", "SignersRotated").hex()
+    wanted = {"address": "0x" + registry.hex(), "topics": [rotated], "fromBlock": hex(oldest)}
+    code, logs, *_ = await chain.rpc("eth_getLogs", json.dumps([wanted]))
+    known = {count: await signers_of(views, head)}
+    for log in () if code else json.loads(logs):
+        (signers,) = decode(["address[3]"], bytes.fromhex(log["data"][2:]))
+        known[int(log["topics"][1], 16)] = [Address(bytes.fromhex(signer[2:])) for signer in signers]
+    return [known[generation] for generation in sorted(known)], len(known) >= count
+
+
 async def voters(views: GovernanceViews, head: Digest, snapshot: int, account: Address) -> tuple[int, bool]:
     """Return the count of eligible voters at `snapshot` and whether `account` is one; (0, False) for a future block."""
     asked = [

@@ -2,6 +2,7 @@
 
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
+from types import MappingProxyType
 from typing import Any, Final
 
 from consensus.ids import Address
@@ -19,6 +20,7 @@ from node.control.client import ask
 from node.exits import DONE, UsageError
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
+from node.payouts.multisig.signer_advice import stored_removals, stored_signers
 from node.payouts.recipients import known_accounts, recipient_problem, refuse_key
 from node.text import value_parsers
 from node.text.amounts import format_coins
@@ -59,7 +61,8 @@ def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
     del args
     home.check()
     overview = ask(home.path, GOVERNANCE)
-    for line in _format_overview(overview, account_names(home)):
+    names = account_names(home)
+    for line in _format_overview(overview, names, _removal_warnings(home, overview, names)):
         console.say(line)
     console.result(overview)
     return DONE
@@ -72,7 +75,7 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
         case ["signers", *accounts] if len(accounts) == 3:
             proposal["signers"] = signers = [_account(text, home) for text in accounts]
             _check_signers(signers, home)
-            remark = _TREASURY
+            remark = _remark_on_signers([*map(parse, signers)], home, console)
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
             proposal["parameter"] = parameter
             proposal["value"] = int(value)
@@ -82,6 +85,14 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
                 "invalid proposal: write `PARAMETER N` with a whole number, or `signers ACCOUNT ACCOUNT ACCOUNT`"
             )
     return _submit(args, home, console, proposal, f"{_PROPOSER_VOTES} {remark}")
+
+
+def _remark_on_signers(signers: list[Address], home: Home, console: Console) -> str:
+    """Warn of a key that was removed, and return what follows the vote."""
+    if removed := stored_removals(home, signers, account_names(home)):
+        console.warn(f"warning: {removed}")
+        return "Propose the signers that `lucid-node wallet signers` shows on TRON instead."
+    return "The treasury on TRON has these signers already." if {*signers} == {*stored_signers(home)[0]} else _TREASURY
 
 
 def _check_signers(accounts: list[str], home: Home) -> None:
@@ -144,12 +155,24 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, action: Gove
     return DONE
 
 
-def _format_overview(overview: GovernanceOverview, names: Mapping[Address, str]) -> Iterator[str]:
+def _removal_warnings(home: Home, overview: GovernanceOverview, names: Mapping[Address, str]) -> dict[str, str]:
+    """Return what is said of removed keys: by proposal, and for the elected signers under the empty name."""
+    payouts = current_payouts(joined_network(home))
+    keys = {row["proposal"]: [*map(parse, row["change"].get("signers", ()))] for row in overview["proposals"]}
+    keys[""] = [*map(parse, overview["signers"])] or [*(payouts.signers if payouts else ())]
+    return {name: stored_removals(home, signers, names) for name, signers in keys.items()}
+
+
+def _format_overview(
+    overview: GovernanceOverview, names: Mapping[Address, str], warnings: Mapping[str, str] = MappingProxyType({})
+) -> Iterator[str]:
     may = "this node's account is eligible" if overview["may_vote"] else "this node's account is not eligible yet"
     yield f"Accounts that may propose and vote: {overview['eligible']}; {may} ({_name(overview['account'], {})})."
     yield ""
     for proposal in overview["proposals"]:
         yield from _proposal(proposal, {row["name"]: row["in_force"] for row in overview["parameters"]}, names)
+        if removed := warnings.get(proposal["proposal"]):
+            yield f"          warning: {removed}"
     if begins := overview.get("begins_block"):
         yield f"This node's chain starts at block {begins}: earlier proposals are not listed."
     elif not overview["proposals"]:
@@ -162,7 +185,9 @@ def _format_overview(overview: GovernanceOverview, names: Mapping[Address, str])
         or "those in the network file, because no vote has replaced them"
     )
     yield f"Elected payout signers (2-of-3 multisig): {signers}."
-    if overview["signers"]:
+    if removed := warnings.get(""):
+        yield f"Warning: {removed}. `lucid-node wallet signers` says whom to elect."
+    elif overview["signers"]:
         yield "`lucid-node wallet signers` shows whether the treasury on TRON follows that vote."
 
 

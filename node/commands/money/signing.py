@@ -20,8 +20,8 @@ def print_signatures(review: SigningReview, console: Console) -> None:
             console.say(f"  {format_account(approval.signer, review.names)} has signed it.")
         else:
             console.say(f"  A signature does not count: {refusal}.")
-    if review.unchecked is not None:
-        console.warn(f"Warning: {review.unchecked}.")
+    for warning in filter(None, (review.unchecked, review.caution)):
+        console.warn(f"Warning: {warning}.")
 
 
 def ask_and_sign(

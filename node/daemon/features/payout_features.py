@@ -10,7 +10,7 @@ from consensus.ids import Address, NodeId
 from consensus.rewards.revenue import FeeRule
 from node.accounts.account_names import account_names
 from node.chain.follower import Chain
-from node.chain.voting.governance import signers_of
+from node.chain.voting.governance import elections, signers_of
 from node.control.client import ask
 from node.control.declaration import DaemonCall
 from node.control.server import ControlServer, Request
@@ -35,7 +35,9 @@ from node.payouts.calls import PAUSE_PAYOUTS
 from node.payouts.multisig import order_calls, view_calls
 from node.payouts.multisig.order_api import TreasuryOrderApi
 from node.payouts.multisig.order_plans import OrderPlanner
+from node.payouts.multisig.removed_keys import Elections
 from node.payouts.multisig.router_keys import RouterKeyTracker
+from node.payouts.multisig.signer_advice import stored_removals
 from node.payouts.multisig.treasury import accepted_signers
 from node.payouts.multisig.treasury_api import TreasuryApi
 from node.payouts.multisig.treasury_watch import TreasuryWatcher
@@ -161,7 +163,16 @@ class TreasuryWatchFeature:
             return FeeRule(payrolls.reference_fee(payrolls.last + 1), await requests.fee_shares([account]))
 
         self._treasury = TreasuryWatcher(
-            home, payouts, accounts, elected, payout_address, fee_rule, now, client, self._due
+            home,
+            payouts,
+            accounts,
+            elected,
+            partial(_elections, context),
+            payout_address,
+            fee_rule,
+            now,
+            client,
+            self._due,
         )
         self._treasury.register(context.control)
 
@@ -191,7 +202,8 @@ def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> No
     keys = context.opened.secrets.accounts
     TronAccountApi(context.any_tron, outbox, payouts, keys, is_suggested=context.tron is None).register(context.control)
     names = partial(account_names, context.opened.home)
-    TreasuryApi(payouts, context.tron, outbox, partial(_signers, context), names).register(context.control)
+    signers, earlier = partial(_signers, context), partial(_elections, context)
+    TreasuryApi(payouts, context.tron, outbox, signers, names, earlier, keys).register(context.control)
 
 
 async def _signers(context: DaemonContext) -> Collection[Address]:
@@ -202,6 +214,15 @@ async def _signers(context: DaemonContext) -> Collection[Address]:
 
 async def _elected(context: DaemonContext) -> Collection[Address]:
     return [] if context.chain is None else await signers_of(context.chain.executor, context.chain.head)
+
+
+async def _elections(context: DaemonContext) -> Elections:
+    payouts, chain = payouts_of(context.terms), context.chain
+    first = [] if payouts is None else [payouts.signers]
+    if chain is None:
+        return Elections(first)
+    voted, is_complete = await elections(chain.executor, chain, chain.head, await chain.executor.oldest_block())
+    return Elections([*first, *voted], is_complete)
 
 
 async def _payout_address(requests: RequestBook, account: Address) -> Address:
@@ -238,6 +259,7 @@ def _stage_api(context: DaemonContext, payrolls: PayrollCalculator, tron: TronFe
         any_chain,
         outbox_for,
         own_call(PAUSE_PAYOUTS),
+        lambda keys: stored_removals(opened.home, keys, account_names(opened.home)),
     )
     return StageApi(opened.home, secrets.identity, tools, context.host.clock.now, own_call(RELOAD_NETWORK))
 

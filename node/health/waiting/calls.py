@@ -18,6 +18,7 @@ class WaitingCode(StrEnum):
     INSTALL = "revision.install"
     CHANGE_SIGNERS = "signers.change"
     SIGNERS_PENDING = "signers.pending"
+    SIGNERS_REPLACED = "signers.replaced"
     NO_TRON_NODES = "signers.no_tron"
     DUE = "payouts.due"
     HELD = "payouts.held"

@@ -16,15 +16,26 @@ from node.tron.addresses import format_address
 
 
 def proposal_items(
-    proposals: Sequence[ProposalRow], account: Address, names: Mapping[Address, str]
+    proposals: Sequence[ProposalRow],
+    account: Address,
+    names: Mapping[Address, str],
+    removed: Mapping[str, str] | None = None,
 ) -> Iterator[WaitingItem]:
-    """Yield the open proposals that an account has made or may vote on."""
+    """Yield the open proposals that an account has made or may vote on.
+
+    `removed` has a warning for each proposal that names a key which was taken off the treasury.
+    """
     for row in proposals:
         if not row["may_vote"] and row["proposer"] != account.hex():
             continue
         name, until = row["proposal"][:8], row["until"]
         title = f"proposal {name}, to {_describe_change(row, names)},"
-        if row["state"] == "active" and row["may_vote"] and not row["voted"]:
+        if warning := (removed or {}).get(row["proposal"]):
+            is_open = row["state"] == "active" and row["may_vote"] and not row["voted"]
+            against = f"lucid-node governance vote {name} against" if is_open else None
+            code = WaitingCode.VOTE if is_open else WaitingCode.PROPOSAL_PENDING
+            yield waiting_item(code, row["proposal"], f"{title} should not pass or be executed: {warning}", against)
+        elif row["state"] == "active" and row["may_vote"] and not row["voted"]:
             command = f"lucid-node governance vote {name} for|against|abstain"
             yield waiting_item(WaitingCode.VOTE, row["proposal"], f"{title} waits for your vote", command, until)
         elif row["state"] == "active":

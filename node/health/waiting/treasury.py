@@ -17,6 +17,8 @@ from node.home.data_directory import Home
 from node.payouts.batches.batch import NEEDED, BatchFile, merge_batches
 from node.payouts.batches.inbox import BatchStep, open_batches
 from node.payouts.batches.send_problems import read_problems
+from node.payouts.multisig.removed_keys import removed_among
+from node.payouts.multisig.signer_advice import vote_lag
 from node.payouts.multisig.signing_rule import format_choice
 from node.payouts.multisig.treasury_view import read_view
 from node.payouts.multisig.view_calls import TreasuryView
@@ -64,8 +66,10 @@ def treasury_items(home: Home, now: Millis) -> Iterator[WaitingItem]:
             yield from _batch_items(file, roles)
     for period, problem in problems.items():
         yield waiting_item(WaitingCode.STOPPED, period, f"period {period} is not being paid: {problem}")
-    files = _open_files(home, now)
-    if not any(passed.get("changes_signers") for passed in files.values()):
+    files = {name: passed for name, passed in _open_files(home, now).items() if not _is_outdated(passed, view)}
+    if replaced := [*_replaced_items(view, roles)]:
+        yield from replaced
+    elif not any(passed.get("changes_signers") for passed in files.values()):
         yield from _signer_items(roles)
     if view is not None:
         yield from _role_items(home, view, roles, now)
@@ -168,6 +172,32 @@ def _batch_items(file: BatchFile, roles: _Roles) -> Iterator[WaitingItem]:
         yield waiting_item(WaitingCode.SEND, period, message, "lucid-node payout send", expires)
 
 
+def _is_outdated(passed: PassedFile, view: TreasuryView | None) -> bool:
+    """Return whether a change of signers was written for other signers than TRON has shown since."""
+    tron = None if view is None else view["tron"]
+    if tron is None or not passed.get("changes_signers") or tron["checked"] <= passed["noted"]:
+        return False
+    return not {*passed["signers"], *passed["missing"]} <= {*tron["signers"]}
+
+
+def _replaced_items(view: TreasuryView | None, roles: _Roles) -> Iterator[WaitingItem]:
+    """Yield the entries for the time after an emergency change, in which the vote is behind TRON."""
+    if view is None or (tron := view["tron"]) is None:
+        return
+    removals = tron.get("removed", [])
+    if (lag := vote_lag([*roles.on_tron], [*roles.elected], removals, roles.names)) is None:
+        return
+    subject = " ".join(sorted(signer.hex() for signer in roles.on_tron))
+    yield waiting_item(WaitingCode.SIGNERS_REPLACED, subject, lag.message, lag.command)
+    router_keys = {parse(view["compliance"]), parse(tron["pauser"])} - {*roles.on_tron}
+    for key in removed_among(sorted(router_keys), removals) if tron["change_due"] is None else ():
+        message = (
+            f"{format_account(key, roles.names)} is also the routers' compliance key or pauser: "
+            "the signers replace it there with `lucid-node treasury propose`"
+        )
+        yield waiting_item(WaitingCode.SIGNERS_REPLACED, key.hex(), message)
+
+
 def _signer_items(roles: _Roles) -> Iterator[WaitingItem]:
     dismissed = [signer for signer in roles.on_tron if signer not in roles.elected]
     new = [signer for signer in roles.elected if signer not in roles.on_tron]
@@ -220,10 +250,12 @@ def _passed_item(name: str, passed: PassedFile, roles: _Roles) -> WaitingItem:
         return waiting_item(WaitingCode.FILE_OPEN, name, message, deadline=expires)
     signed, missing = [*map(parse, passed["signers"])], [*map(parse, passed["missing"])]
     sign, send = (f"lucid-node {shell_word(passed['group'])} {verb}" for verb in ("sign", "send"))
+    option = " --emergency" if passed.get("is_emergency") else ""
     if len(signed) >= NEEDED:
-        return waiting_item(WaitingCode.FILE_OPEN, name, f"{file} is signed, but not sent", f"{send} {file}", expires)
+        message = f"{file} is signed, but not sent"
+        return waiting_item(WaitingCode.FILE_OPEN, name, message, f"{send} {file}{option}", expires)
     message = f"{file} has {len(signed)} of {NEEDED} signatures"
     if any(signer in roles.own for signer in missing):
-        return waiting_item(WaitingCode.FILE_OPEN, name, message, f"{sign} {file}", expires)
-    message += f": give it to {format_choice(missing, roles.names) or 'a signer'} for `{sign} FILE`"
+        return waiting_item(WaitingCode.FILE_OPEN, name, message, f"{sign} {file}{option}", expires)
+    message += f": give it to {format_choice(missing, roles.names) or 'a signer'} for `{sign} FILE{option}`"
     return waiting_item(WaitingCode.FILE_OPEN, name, message, deadline=expires)

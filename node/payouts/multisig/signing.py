@@ -35,6 +35,9 @@ class SigningReview:
     """Why they must not be signed."""
     unchecked: str | None = None
     """What they could not be compared with, and why."""
+    caution: str | None = None
+    """A drawback that does not forbid signing."""
+    is_emergency: bool = False
 
 
 def review_signing(
@@ -44,19 +47,24 @@ def review_signing(
     elected: Collection[Address] | None = None,
     *,
     is_emergency: bool = False,
+    restored: Sequence[str] = (),
 ) -> SigningReview:
     """Compare transactions of one account and permission with the vote and with TRON, as far as both can be reached.
 
-    `elected` are the signers if the caller has them from the daemon already. `is_emergency` sets the vote aside.
+    `elected` are the signers if the caller has them from the daemon already. `is_emergency` sets the vote aside, and
+    `restored` confirms the return of removed keys.
     """
     names = account_names(home)
+    asked = SigningArguments(raw=raws[0].hex(), emergency=is_emergency)
     try:
-        terms = ask(home.path, REVIEW_SIGNING, SigningArguments(raw=raws[0].hex(), emergency=is_emergency))
+        terms = ask(home.path, REVIEW_SIGNING, asked | {"restore": [*restored]} if restored else asked)
     except CommandError as error:
         vote = "the members' vote or with " if elected is None else ""
         unchecked = f"it was not compared with {vote}the signers on TRON ({error})"
-        return SigningReview(raws, approvals, SigningRule(None, elected), names, unchecked=unchecked)
-    return SigningReview(raws, approvals, _rule_of(terms), names, terms["problem"], terms["unchecked"])
+        rule = SigningRule(None, elected)
+        return SigningReview(raws, approvals, rule, names, unchecked=unchecked, is_emergency=is_emergency)
+    findings = terms["problem"], terms["unchecked"], terms.get("caution")
+    return SigningReview(raws, approvals, _rule_of(terms), names, *findings, is_emergency)
 
 
 def _rule_of(terms: SigningTerms) -> SigningRule:
@@ -108,7 +116,8 @@ def note_file(home: Home, name: str, group: str, review: SigningReview, approval
 
     `group` is the command whose `sign` and `send` take the file.
     """
-    sign_command, send_command = (f"lucid-node {group} {verb} {shell_word(name)}" for verb in ("sign", "send"))
+    arguments = shell_word(name) + " --emergency" * review.is_emergency
+    sign_command, send_command = (f"lucid-node {group} {verb} {arguments}" for verb in ("sign", "send"))
     step = next_step(review, approvals, sign_command, send_command)
     last, payouts = read(review.raws[-1]), current_payouts(joined_network(home))
     if payouts is not None and last.operation.owner == payouts.treasury:
@@ -120,6 +129,7 @@ def note_file(home: Home, name: str, group: str, review: SigningReview, approval
             noted=wall_ms(),
             expires=last.expires_ms,
             changes_signers=isinstance(last.operation, UpdatePermissions),
+            is_emergency=review.is_emergency,
         )
         note_passed(home, txid(review.raws[-1]).hex(), passed)
     return step

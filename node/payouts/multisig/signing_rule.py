@@ -23,7 +23,7 @@ from node.tron.transactions import (
 
 _FIRST_ACTIVE: Final = 2
 """The ID of an account's first active permission. The owner permission is 0, and a block producer's is 1."""
-_CHANGE_FIRST: Final = "the current signers must first carry out the vote with `lucid-node wallet signers --out FILE`"
+_SEE: Final = "`lucid-node wallet signers` says whether the vote or the treasury has to change"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +54,9 @@ class SigningRule:
         if self.elected is None:
             return f"TRON does not accept the signature of {who} for this transaction"
         if is_elected:
-            return f"{who} was elected, but the treasury on TRON does not accept that key yet: {_CHANGE_FIRST}"
+            return f"{who} was elected, but the treasury on TRON does not accept that key yet, or any more: {_SEE}"
         if is_on_tron and self.permission is not None:
-            return f"{who} was voted out as a signer of the treasury"
+            return f"{who} was voted out as a signer of the treasury, or is not elected yet"
         return f"{who} is not one of the three signers of the treasury"
 
     def counted(self, approvals: Iterable[Approval]) -> list[Approval]:
@@ -86,8 +86,8 @@ class SigningRule:
         problem = f"this {what} has {len(self.counted(approvals))} of the {needed} signatures that it needs"
         refusals = [refusal for approval in approvals if (refusal := self.refusal(approval.signer, names))]
         missing = format_choice(self.missing(approvals), names)
-        remedy = f"it needs more signatures, from {missing}, with `{command}`" if missing else _CHANGE_FIRST
-        return "; ".join((problem, *refusals, remedy))
+        remedy = f"it needs more signatures, from {missing}, with `{command}`" if missing else _SEE
+        return "; ".join((problem, *refusals, *([] if remedy in "".join(refusals) else [remedy])))
 
 
 def permission_for(account: TronAccount, owner: Address, number: int, kind: type[Operation]) -> TronPermission:

@@ -4,7 +4,7 @@ The files use tronweb's JSON format, so programs based on tronweb can sign the s
 """
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,10 +20,10 @@ from node.network_spec.membership import current_payouts, joined_network
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import Approval
 from node.payouts.calls import CHECK_TRANSACTION, CheckTransactionArguments
+from node.payouts.multisig.expiry import BRIEF_MS, advise_lasting, describe_expiry
 from node.payouts.multisig.signing import SigningReview, review_signing
 from node.payouts.multisig.signing_rule import approvals_of
 from node.payouts.transaction_review import transaction_problem
-from node.text.console import format_time
 from node.text.value_parsers import decode_text
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
 from pipeline import durable
@@ -39,15 +39,19 @@ class TransactionFile:
     signed: SignedTransaction
 
 
-def review_transaction(home: Home, signed: SignedTransaction, *, is_emergency: bool = False) -> SigningReview:
+def review_transaction(
+    home: Home, signed: SignedTransaction, *, is_emergency: bool = False, restored: Sequence[str] = ()
+) -> SigningReview:
     """Compare a transaction with the vote and with the signers on TRON. A signer may be offline."""
-    return review_signing(home, [signed.raw], approvals_of([signed]), is_emergency=is_emergency)
+    return review_signing(home, [signed.raw], approvals_of([signed]), is_emergency=is_emergency, restored=restored)
 
 
 def check_signable(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
     """Raise CommandError if a transaction has expired, or `check_addresses` refuses it."""
-    if (until := read(raw).expires_ms) < wall_ms():
-        raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
+    if (left_ms := read(raw).expires_ms - wall_ms()) < 0:
+        raise UsageError(f"the transaction cannot be signed, because {describe_expiry(raw)}")
+    if left_ms < BRIEF_MS:
+        warn(f"Warning: it expires in {left_ms // 1000} seconds. If that is too soon, {advise_lasting(raw)}.")
     check_addresses(home, raw, warn)
 
 
@@ -64,11 +68,16 @@ def save_transaction(file: TransactionFile, review: SigningReview, approval: App
     return approvals
 
 
-def write_unsigned(home: Home, name: str, raw: bytes) -> SigningReview:
+def write_unsigned(home: Home, name: str, raw: bytes, *, is_emergency: bool = False) -> SigningReview:
     """Write a transaction to a new file, and return who has to sign it."""
     with output(name) as file:
-        file.write(_json(_unsigned_json(raw)))
-    return review_transaction(home, SignedTransaction(raw, ()))
+        file.write(encode_transaction(SignedTransaction(raw, ())))
+    return review_transaction(home, SignedTransaction(raw, ()), is_emergency=is_emergency)
+
+
+def encode_transaction(signed: SignedTransaction) -> bytes:
+    """Return the content of a transaction's file."""
+    return _json(_unsigned_json(signed.raw) | {"signature": [signature.hex() for signature in signed.signatures]})
 
 
 def check_addresses(home: Home, raw: bytes, warn: Callable[[str], None]) -> None:
@@ -90,7 +99,11 @@ def known_payouts(home: Home) -> Payouts | None:
 
 def read_transaction(name: str) -> TransactionFile:
     """Read a transaction's file. Raise UsageError if the transaction is invalid or unsupported."""
-    data = read_input(name, 4 * RAW_BYTES_MAX, "transaction")
+    return parse_transaction(name, read_input(name, 4 * RAW_BYTES_MAX, "transaction"))
+
+
+def parse_transaction(name: str, data: bytes) -> TransactionFile:
+    """Parse the content of a transaction's file. Raise UsageError if the transaction is invalid or unsupported."""
     try:
         document = _parse_transaction(data)
         raw = bytes.fromhex(document["raw_data_hex"])
@@ -118,7 +131,8 @@ def _parse_transaction(data: bytes) -> dict[str, Any]:
         return _unsigned_json(data)
     if text.startswith("{"):
         fields: dict[str, Any] = json.loads(text)
-        return fields
+        inner = fields.get("transaction")  # the builders of contract calls wrap it in a result
+        return inner if isinstance(inner, dict) and "raw_data_hex" not in fields else fields
     return _unsigned_json(bytes.fromhex(text.removeprefix("0x")) if text.isascii() and text[:1].isalnum() else data)
 
 

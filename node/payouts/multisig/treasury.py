@@ -1,16 +1,13 @@
-"""The treasury's account on TRON: its signers, the change to the three that the nodes have voted for, and its TRX.
-
-The vote is recorded in our chain's SignerRegistry. Two of the previous signers must sign the permission update.
-"""
+"""The treasury's account on TRON: its permissions, whose signatures count for its payments, and its TRX."""
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 import trio
 
 from consensus.ids import Address
-from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.exits import CheckFailedError, CommandError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED, SIGNING
 from node.payouts.multisig.order_calls import TrxMove
@@ -19,24 +16,12 @@ from node.payouts.multisig.signing_rule import SigningRule, permission_for
 from node.payouts.recipients import check_on_tron
 from node.text.amounts import format_amount
 from node.tron import transactions
-from node.tron.addresses import format_address
 from node.tron.fees import fee_of
 from node.tron.responses import TronAccount
 from node.tron.worker_client import Tron
 
-_TIME_LEFT_MS: Final = transactions.EXPIRES_MS_MAX - 3_600_000
+TIME_LEFT_MS: Final = transactions.EXPIRES_MS_MAX - 3_600_000
 """The time for two signers to sign: an hour less than TRON's maximum, to allow for clock skew."""
-_BYTES_SUN: Final = 1_000_000
-"""The maximum bandwidth cost of the permission update."""
-
-
-class TreasuryChange(NamedTuple):
-    """The treasury's current signers and the elected ones."""
-
-    present: tuple[Address, ...]
-    voted: tuple[Address, ...]
-    raw: bytes | None
-    """The transaction that two current signers must sign; None if no change is needed."""
 
 
 def multisig_permissions(treasury: Address, signers: Collection[Address]) -> transactions.UpdatePermissions:
@@ -44,30 +29,6 @@ def multisig_permissions(treasury: Address, signers: Collection[Address]) -> tra
     keys = tuple((signer, 1) for signer in signers)
     paying = transactions.TronPermission("payouts", NEEDED, keys, transactions.operations_of(transactions.ContractCall))
     return transactions.UpdatePermissions(treasury, transactions.TronPermission("owner", NEEDED, keys), (paying,))
-
-
-async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) -> TreasuryChange:
-    """Build the TRON transaction, if one is needed, that makes the elected accounts the treasury's signers.
-
-    Raises UnavailableError.
-    """
-    account = await tron.account(treasury)
-    signers = tuple(voted)
-    wanted = multisig_permissions(treasury, signers)
-    present = controlling_keys(account, treasury)
-    if has_permissions(account, wanted):
-        return TreasuryChange(present, signers, None)
-    prices = await tron.prices()
-    takes = prices.permissions + prices.multisig + _BYTES_SUN
-    if account.sun < takes:
-        raise UnavailableError(
-            f"TRON charges {format_amount(takes)} TRX to change the signers, "
-            f"but the treasury has {format_amount(account.sun)}: send the rest to {format_address(treasury)}"
-        )
-    newest = await tron.newest()
-    return TreasuryChange(
-        present, signers, transactions.draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS)
-    )
 
 
 def controlling_keys(account: TronAccount, treasury: Address) -> tuple[Address, ...]:
@@ -111,7 +72,7 @@ async def draft_trx_move(tron: Tron, payouts: Payouts, to: Address, amount: int 
 
     def draft(sun: int) -> bytes:
         transfer = transactions.TrxTransfer(payouts.treasury, to, sun)
-        return transactions.draft(transfer, newest.ref, newest.time, newest.time + _TIME_LEFT_MS)
+        return transactions.draft(transfer, newest.ref, newest.time, newest.time + TIME_LEFT_MS)
 
     # The free bandwidth may be used up by the time that two signers have signed.
     activates = not (await tron.account(to)).exists

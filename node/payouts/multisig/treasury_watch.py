@@ -16,11 +16,11 @@ from node.exits import CommandError
 from node.files.failures import reporting_failure
 from node.home.data_directory import Home
 from node.network_spec.payout_config import Payouts
-from node.payouts.multisig.treasury import controlling_keys
+from node.payouts.multisig.signer_changes import ElectionReader, read_standing
 from node.payouts.multisig.treasury_view import read_view, store_view
 from node.payouts.multisig.view_calls import TREASURY_VIEW, OwnHoldings, TreasuryView, TronView
 from node.payouts.payrolls.due_watch import DueWatcher, check_interval_s, wait_for_sending
-from node.tron.addresses import format_address
+from node.tron.addresses import format_address, parse
 from node.tron.outbox import TronOutbox
 from node.tron.reader import read_balance
 from node.tron.router_state import address_at, pending_change, read_router, version_of
@@ -40,6 +40,7 @@ class TreasuryWatcher:
     _payouts: Payouts
     _accounts: Sequence[Address]
     _elected: Callable[[], Awaitable[Collection[Address]]]
+    _elections: ElectionReader
     _payout_address: Callable[[Address], Awaitable[Address]]
     _fee_rule: Callable[[Address], Awaitable[FeeRule]]
     _now: Callable[[], Millis]
@@ -93,16 +94,17 @@ class TreasuryWatcher:
         payouts = self._payouts
         if with_due and self._due is not None:
             await self._due.check()
-        account = await tron.account(payouts.treasury)
+        standing = await read_standing(tron, payouts.treasury, [*map(parse, view["elected"])], self._elections)
         change = await pending_change(tron, payouts.router) if await version_of(tron, payouts.router) > 1 else None
         seen: TronView = {
             "checked": self._now(),
-            "signers": [*map(format_address, controlling_keys(account, payouts.treasury))],
+            "signers": [*map(format_address, standing.present)],
+            "removed": [*standing.removals],
             "pauser": format_address(await address_at(tron, payouts.kyc_router, "pauser()")),
             "is_paused": (await read_router(tron, payouts.kyc_router, "paused()", ["bool"]))[0],
             "change_due": None if change is None else change.due_s * 1000,
             "usdt": await read_balance(tron, payouts.usdt, payouts.treasury),
-            "sun": account.sun,
+            "sun": standing.account.sun,
             "own": [await self._holdings(tron, own, view["tron"]) for own in self._accounts],
         }
         view["compliance"] = format_address(await address_at(tron, payouts.kyc_router, "compliance()"))
@@ -130,6 +132,9 @@ class TreasuryWatcher:
     async def _forget_finished(self, tron: Tron) -> None:
         for name, passed in (await trio.to_thread.run_sync(read_passed, self._home)).items():
             is_over = passed["expires"] <= self._now()
-            if is_over or (name not in NETWORK_NOTES and await tron.is_included(Digest(bytes.fromhex(name)))):
+            if not is_over and name not in NETWORK_NOTES:
+                (outcome,) = await tron.locate([(Digest(bytes.fromhex(name)), passed["expires"])])
+                is_over = outcome.is_included
+            if is_over:
                 with reporting_failure(self._home.path, "passed-file", "a finished reminder cannot be removed"):
                     forget_passed(self._home, name)

@@ -3,7 +3,7 @@
 Accounts are TRON addresses, USDT is in millionths, and TRX is in sun.
 """
 
-from typing import Annotated, Final, TypedDict
+from typing import Annotated, Final, NotRequired, TypedDict
 
 from node.control.declaration import DaemonCall, HttpRoute, NoFields, Time
 
@@ -21,11 +21,24 @@ class OwnHoldings(TypedDict):
     to: Annotated[str | None, "The address that it is paid at instead."]
 
 
+class KeyRemoval(TypedDict):
+    """A key that was taken off the treasury outside a vote."""
+
+    key: Annotated[str, "Its TRON address, or the start of that."]
+    date: Annotated[str, "The date in UTC. Unless it is from a note, it is the latest possible one."]
+    source: Annotated[
+        str,
+        "`note` if the change says so on TRON, `votes` if no vote has elected the present signers, or `doubt` if this "
+        "node lacks the blocks of some votes.",
+    ]
+
+
 class TronView(TypedDict):
     """What TRON has shown."""
 
     checked: Time
     signers: Annotated[list[str], "The keys that control the treasury."]
+    removed: NotRequired[list[KeyRemoval]]
     pauser: str
     is_paused: bool
     change_due: Annotated[Time | None, "From when the routers' pending change can be applied."]

@@ -55,6 +55,8 @@ class StageTools:
     """Creates an outbox, not yet loaded, whose transactions are stored apart under a name."""
     pause: Callable[[], Awaitable[object]]
     """Pauses the current routers."""
+    removed: Callable[[Collection[Address]], str]
+    """Says which of some keys were taken off the present treasury outside a vote. Blocks."""
 
 
 class StagePlan(NamedTuple):
@@ -126,11 +128,11 @@ class StagePlanner:
         # Each chain and token gets its own treasury and transactions, so an abandoned attempt is not in the way.
         name = digest("books", self._terms.network, old.books.to_bytes(8, "big") + genesis + wanted.usdt)
         outbox = self._tools.outbox_for(tron, name)
+        await outbox.load()
         setup = PayoutSetup(tron, outbox, Network(name), self._tools.secret, self._steps)
         await check_wanted(tron, wanted, setup.treasury, setup.author)
 
         async def make() -> PayoutStage:
-            await outbox.load()
             nursery.start_soon(outbox.run)
             payouts = replace(await setup.run(genesis, wanted), books=old.books + 1)
             return replace(self._stage, payouts=payouts, reference_fee=fee)
@@ -161,6 +163,8 @@ class StagePlanner:
             )
         )
         check_elected(wanted.signers, await self._tools.elected())
+        if removed := await trio.to_thread.run_sync(self._tools.removed, wanted.signers):
+            raise CheckFailedError(f"{removed}: have other signers elected before you create a treasury")
         if wanted.usdt == TETHER and not is_real_usdt(genesis, wanted.usdt):
             raise UsageError(
                 "real USDT is on TRON's mainnet, but tron.nodes names nodes of another chain: set it to mainnet nodes "
@@ -204,7 +208,8 @@ class StagePlanner:
             )
             return replace(self._stage, payouts=new)
 
-        cost = _Cost(await setup.replacement_costs(), (await tools.tron.account(setup.author)).sun, setup.author)
+        most = await setup.replacement_costs(old, settings)
+        cost = _Cost(most, (await tools.tron.account(setup.author)).sun, setup.author)
         review = self._review(self._understood(asked, settings), cost)
         review["pauses"] = pauses
         return StagePlan(review, make)

@@ -11,7 +11,7 @@ from node.web.auth import needs
 from node.web.daemon_client import DaemonClientDep
 from node.web.pages import access, backups, jobs, keys, log, names, network, overview, policies, remote, updates
 from node.web.pages import quit as quitting
-from node.web.payout_pages import earnings, governance, payout_requests, payout_stages, payouts
+from node.web.payout_pages import earnings, governance, payout_requests, payout_signers, payout_stages, payouts
 from node.web.rendering import localizer_of, page
 from node.web.request_log import NOT_LOGGED
 from node.web.session_pages import (
@@ -32,7 +32,7 @@ router: Final = APIRouter(dependencies=[Depends(find_pending_settings)])
 for _part in (
     *(overview, remote, jobs, deleting, exporting, names, keys, backups, payouts, policies, network),
     *(sessions, session, chosen, thumbnails, excerpts, access, payout_requests, payout_stages, log, search),
-    *(settings, importing, quitting),
+    *(payout_signers, settings, importing, quitting),
 ):
     router.include_router(_part.router)
 PLAIN: Final = {

@@ -8,12 +8,13 @@ from fastapi import APIRouter
 from fastapi.responses import Response
 
 from consensus.errors import LucidError
-from consensus.ids import Address
 from node.accounts.account_names import account_names, format_account
 from node.chain.voting.governance_calls import GOVERN, GOVERNANCE, GovernArguments
 from node.control.client import ask
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
+from node.payouts.multisig.signer_advice import stored_removals
+from node.tron.addresses import parse
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -32,7 +33,8 @@ def governance(home: Home) -> dict[str, object]:
         **overview,
         "first_signers": [] if payouts is None else [signer.hex() for signer in payouts.signers],
         "values": {parameter["name"]: parameter["in_force"] for parameter in overview["parameters"]},
-        "who": lambda account: format_account(Address(bytes.fromhex(account.removeprefix("0x"))), names),
+        "who": lambda account: format_account(parse(account), names),
+        "removed": lambda accounts: stored_removals(home, [*map(parse, accounts)], names),
     }
 
 

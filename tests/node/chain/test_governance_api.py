@@ -21,7 +21,7 @@ from node.chain.execution.index import number_key
 from node.chain.execution.transactions import sign
 from node.chain.outbox import Outbox
 from node.chain.voting import governance_api
-from node.chain.voting.governance import periods_of, set_parameter
+from node.chain.voting.governance import elections, periods_of, set_parameter
 from node.chain.voting.governance_api import GovernanceApi
 from node.chain.voting.governed_parameters import FIXED
 from node.commands.money import governance
@@ -267,6 +267,23 @@ async def test_refusals_give_the_times_of_a_proposal(monkeypatch: pytest.MonkeyP
     assert ended in await refusal(timelock, do="vote", support="against")
     assert f"expired after block {execution} ({time_of(execution)})" in await refusal(execution + 3, do="execute")
     assert (await voter.listed())["proposals"] == []
+
+
+async def test_earlier_signers_are_known_as_far_as_the_blocks_reach(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(branches, "SPEC", SPEC._replace(contracts=ContractSet.DEVNET))
+    hall = Hall(ME)
+    voter, expected = Voter(hall), []
+    periods = await periods_of(hall.executor, hall.head)
+    for third in (3, 4):
+        assert await elections(hall.executor, hall, hall.head, hall.head_number) == (expected, True)
+        expected.append([bytes([number]) * 20 for number in (1, 2, third)])
+        made = await voter.does(do="propose", signers=[signer.hex() for signer in expected[-1]])
+        await voter.does(do="vote", proposal=made["proposal"], support="for")
+        while hall.slot < made["block"] + periods.voting + periods.delay:
+            hall.block()
+        executed = await voter.does(do="execute", proposal=made["proposal"])
+    assert await elections(hall.executor, hall, hall.head, 0) == (expected, True)
+    assert await elections(hall.executor, hall, hall.head, executed["block"]) == (expected[1:], False)
 
 
 async def test_new_voter_learns_why_it_cannot_vote_yet() -> None:
