@@ -28,12 +28,14 @@ from node.libp2p.framing import Frames, prefix_length
 from node.libp2p.multistream import NegotiationInitiator, UnsupportedProtocolError, proposal
 from node.libp2p.yamux import Yamux, YamuxStream
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
-from node.overlay.machine import Channel, Event, Failed, Received, Send
+from node.overlay.machine import Channel, Event, Failed, Received, Send, StreamRenewed
 
 ASKING: Final = "/ask"
 COMPRESSION: Final = "/lucid/compressed-gossip/1.0.0"
 """A peer that accepts this protocol expands compressed gossip frames. The stream itself carries no data."""
 COMPRESSED_BYTES_MIN: Final = 1_024
+CONTROL_BYTES_MAX: Final = 16 << 10
+"""The longest frame that every libp2p library accepts by default."""
 CONCURRENT: Final = 24
 """Concurrent outbound exchanges per peer and channel. It is below js-libp2p's 32 and `SwarmLimits.asked`."""
 
@@ -85,7 +87,7 @@ class Channels:
         self.may_compress: bool | None = None
         """Whether the peer has accepted COMPRESSION, or None until it is proposed."""
         self._hearing: dict[Channel, YamuxStream] = {}
-        self._outbound_streams: dict[Channel, YamuxStream] = {}
+        self._outbound_streams: dict[Channel, _OutboundFrames] = {}
         self._notices: dict[YamuxStream, None] = {}
         self.asked: dict[Channel, dict[int, InboundExchanges]] = {channel: {} for channel in Channel}
         self._asking: dict[Channel, dict[int, _OutboundExchanges]] = {channel: {} for channel in Channel}
@@ -121,16 +123,34 @@ class Channels:
     # ------------------------------------------------------------------ frames
 
     def _send_frame(self, channel: Channel, frame: bytes) -> None:
-        stream = self._outbound_streams.get(channel)
-        if stream is None or not stream.open:
+        before = outbound = self._outbound_streams.get(channel)
+        if outbound is None or not outbound.stream.writable:
             name = frames_protocol(channel)
             assert name is not None
-            stream = self._outbound_streams[channel] = _OutboundFrames(self, name).stream
+            outbound = self._outbound_streams[channel] = _OutboundFrames(self, name)
+            if before is not None and channel is Channel.GOSSIP:
+                self.board.deliver(StreamRenewed(self.peer))
+        outbound.has_long_frame |= len(frame) > CONTROL_BYTES_MAX
+        stream = outbound.stream
         stream.write(prefix_length(frame))
         limits = self.board.limits
         while stream.waiting > limits.queue_frames or stream.queued > limits.queue_bytes:
             if not stream.give_up_oldest():
                 break
+
+    def renew_gossip(self) -> None:
+        """Replace a gossip stream that the peer had accepted and has ended since, even if there is nothing to send."""
+        outbound = self._outbound_streams.get(Channel.GOSSIP)
+        if outbound is not None and not outbound.is_refused and not outbound.stream.writable:
+            self._send_frame(Channel.GOSSIP, b"")
+
+    def decline(self, channel: Channel, exchange: int, *, is_refused: bool) -> None:
+        """End a request that gets no response. A refusal resets its stream, so that the peer does not wait."""
+        if (asked := self.asked[channel].get(exchange)) is not None:
+            if is_refused:
+                asked.drop()
+            else:
+                asked.skip()
 
     def _notice(self, frame: bytes) -> None:
         self._notices = {stream: None for stream in self._notices if stream.open}
@@ -146,6 +166,8 @@ class Channels:
         if before is not None:
             before.reset()
         self._hearing[channel] = stream
+        if channel is Channel.GOSSIP:  # the peer's router may have started only now, or anew
+            self.board.deliver(StreamRenewed(self.peer))
         return InboundFrames(self, stream, channel)
 
     # ------------------------------------------------------------------ outbound exchanges
@@ -228,6 +250,8 @@ class _OutboundFrames(DiscardingListener):
         super().__init__(channels.mux.open(proposal(protocol), self, protocol))
         self._channels = channels
         self._proposed: NegotiationInitiator | None = NegotiationInitiator(protocol)
+        self.is_refused = False
+        self.has_long_frame = False
 
     def data(self, data: bytes) -> None:
         self.stream.consumed(len(data))
@@ -236,10 +260,16 @@ class _OutboundFrames(DiscardingListener):
                 if self._proposed.feed(data) is not None:
                     self._proposed = None
             except (UnsupportedProtocolError, MalformedError):
+                self.is_refused = True
                 self.stream.reset()
 
     def ended(self) -> None:
-        """Do nothing: js-libp2p closes its side of a stream that it only reads."""
+        """Give the stream up if the peer has stopped reading, as rust-libp2p does after a frame above its limit.
+
+        js-libp2p closes its side at once and goes on reading.
+        """
+        if self.has_long_frame:
+            self.stream.finish()
 
     def stuck(self) -> None:
         self._channels.lost()
@@ -395,6 +425,7 @@ class InboundExchanges(DiscardingListener):
         self._channel = channel
         self._frames = Frames(FRAME_BYTES_MAX[channel])
         self._held = 0
+        self._is_reading = False
         self._exchange = 0
         self._since = trio.current_time()
 
@@ -405,15 +436,20 @@ class InboundExchanges(DiscardingListener):
         self._next_request()
 
     def _next_request(self) -> None:
-        if self._exchange or self.stream.queued:
-            return
+        self._is_reading = True  # a loop, because a recursion could get as deep as there are requests without response
+        while self.stream.open and not (self._exchange or self.stream.queued) and self._read_request():
+            pass
+        self._is_reading = False
+
+    def _read_request(self) -> bool:
+        """Deliver the next request, and return whether there was one."""
         self.stream.consumed(self._held)
         self._held = 0
         try:
             request = self._frames.pop()
         except MalformedError:
             self.stream.reset()
-            return
+            return False
         if request is not None:
             board = self._channels.board
             channel = self._channel
@@ -426,6 +462,7 @@ class InboundExchanges(DiscardingListener):
             board.deliver(Received(self._channels.peer, channel, request, self._exchange))
         elif self.stream.ended:
             self.stream.finish()
+        return request is not None
 
     def answer(self, frame: bytes) -> None:
         """Send the response to the current request."""
@@ -433,6 +470,12 @@ class InboundExchanges(DiscardingListener):
         self._exchange = 0
         self._since = trio.current_time()
         self.stream.write(prefix_length(frame))
+
+    def skip(self) -> None:
+        """Continue with the next request, because the protocol has no response to this one."""
+        self.broken()
+        if not self._is_reading:
+            self._next_request()
 
     def writable(self) -> None:
         """Continue with the next request, now that the response has been sent."""

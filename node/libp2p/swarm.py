@@ -47,7 +47,7 @@ from node.net.event_queue import HostEventQueue
 from node.net.limits import SwarmLimits
 from node.net.link_history import LinkHistory, LinkStatus, ProtocolTraffic, merge_traffic
 from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, Transport, add_traffic
-from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Send
+from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send
 
 Handler = Callable[[PeerStream], Awaitable[None]]
 PING: Final = "/ipfs/ping/1.0.0"
@@ -193,6 +193,12 @@ class Libp2pSwarm:
             if (link := self._links.get(peer)) is not None:
                 link.is_announced = link.is_announced and not unheard
                 link.connection.close(f"this node disconnected: {reason}")
+
+    def decline(self, request: Received, *, is_refused: bool) -> None:
+        """End a peer's request that gets no response."""
+        with self._host_events:
+            if (link := self._links.get(request.peer)) is not None:
+                link.channels.decline(request.channel, request.exchange, is_refused=is_refused)
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
         """Open a stream to a peer, dialling if necessary. Raises PeerUnreachableError or PeerRejectedError."""
@@ -400,6 +406,9 @@ class Libp2pSwarm:
             now = trio.current_time()
             for link in list(self._links.values()):
                 link.connection.check_timeouts(now)
+                if not link.connection.closed:
+                    with self._host_events:
+                        link.channels.renew_gossip()
 
     # ------------------------------------------------------------------ inbound streams
 

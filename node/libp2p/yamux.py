@@ -440,7 +440,7 @@ class Yamux:
             self._body_flags = flags
             return
         if stream is not None:
-            if kind == WINDOW and value:
+            if kind == WINDOW and value and not flags & RST:  # go-libp2p puts an error code there
                 stream.add_send_window(value)
             self._apply_flags(stream, flags)
 

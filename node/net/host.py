@@ -30,6 +30,7 @@ from node.net.swarm import Swarm
 from node.overlay.machine import (
     Action,
     CancelTimer,
+    Channel,
     ClockStepped,
     Command,
     Drop,
@@ -39,6 +40,8 @@ from node.overlay.machine import (
     Noted,
     PeerUp,
     Persist,
+    Received,
+    Rejected,
     Send,
     SetTimer,
     TimerFired,
@@ -148,6 +151,16 @@ class Host:
             actions = self.machine.handle(self.clock.now(), event)
             self.handling = None
             self._apply([*actions, Noted(event)] if type(event) is PeerUp else actions)
+            if type(event) is Received and event.exchange < 0:
+                self._end_if_unanswered(event, actions)
+
+    def _end_if_unanswered(self, request: Received, actions: Sequence[Action]) -> None:
+        """Keep a peer from waiting for a response that will never come. Only the DHT always answers in one step."""
+        if any(type(action) is Send and action.exchange == request.exchange for action in actions):
+            return
+        is_refused = any(type(action) is Noted and type(action.fact) is Rejected for action in actions)
+        if is_refused or request.channel is Channel.DHT:
+            self._swarm.decline(request, is_refused=is_refused)
 
     def step(self, call: Callable[[Millis], Sequence[Action]]) -> None:
         """Call a state machine method other than `handle`, such as `start`, and perform its actions."""

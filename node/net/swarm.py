@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 from consensus.errors import LucidError
 from consensus.ids import NodeId
 from node.net.link_history import LinkHistory, LinkStatus, ProtocolTraffic
-from node.overlay.machine import Event, Send
+from node.overlay.machine import Event, Received, Send
 
 if TYPE_CHECKING:
     import trio
@@ -101,6 +101,9 @@ class Swarm(Protocol):
 
     def drop(self, peer: NodeId, reason: str) -> None:
         """Close the connection to a peer, if there is one."""
+
+    def decline(self, request: Received, *, is_refused: bool) -> None:
+        """End a peer's request that gets no response: because it is refused, or because its protocol has none."""
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
         """Open a stream to a peer, dialling if necessary. Raises PeerUnreachableError or PeerRejectedError."""

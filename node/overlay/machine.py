@@ -77,6 +77,12 @@ class PeerLost(NamedTuple):
     peer: NodeId
 
 
+class StreamRenewed(NamedTuple):
+    """A gossip stream with a connected peer is new, so the peer may lack the state that we sent on an earlier one."""
+
+    peer: NodeId
+
+
 class ClockStepped(NamedTuple):
     """The wall clock was stepped by `delta` ms. `now` is slewed instead of jumping, so wall-time deadlines shift."""
 
@@ -90,7 +96,7 @@ class Command(NamedTuple):
     order: object
 
 
-Event: TypeAlias = Received | Failed | TimerFired | PeerUp | PeerLost | ClockStepped | Command
+Event: TypeAlias = Received | Failed | TimerFired | PeerUp | PeerLost | StreamRenewed | ClockStepped | Command
 
 
 class Send(NamedTuple):

@@ -1,7 +1,8 @@
 """Encoding and decoding the protobuf messages of libp2p's gossipsub, with a limit on every field.
 
-Input is untrusted: a decoder either returns a message within its limits or raises MalformedError. Unknown fields are
-skipped, as protobuf requires, and are bounded by the frame size. The length prefix is left to the transport.
+Input is untrusted: a decoder either returns a message within its limits or raises MalformedError. A frame is malformed
+only if it is not protobuf. What is legal in libp2p but beyond a limit, or of no use here, is skipped, and is bounded by
+the frame size. The length prefix is left to the transport.
 
 Two choices keep the hot path short. A published message is spliced into its frame as bytes, so it is forwarded as
 received. Every author is an Ed25519 key embedded in its own peer ID, so verifying a signature needs no lookup. Strings
@@ -12,13 +13,14 @@ gossipsub-v1.2.md, peer-ids/peer-ids.md ("Keys", "Peer IDs").
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.overlay.protobufs import MESSAGE, RPC, check_count, check_size, parse_protobuf
+from node.overlay.protobufs import MESSAGE, RPC, check_size, parse_protobuf
 from node.text.base58 import encode_base58
 
 SEQNO_BYTES: Final = 8
@@ -40,7 +42,8 @@ class RpcLimits:
     frame_bytes_max: int = 1 << 20  # go-libp2p and js-libp2p also reject longer frames
     data_bytes_max: int = 1_000_000  # per message; leaves space for its header in the frame
     messages_max: int = 4096  # a frame full of messages of 250 B
-    topics_max: int = 128  # subscriptions, GRAFTs, PRUNEs and IHAVEs, each; a network has five topics
+    subscriptions_max: int = 4096
+    topics_max: int = 128  # GRAFTs, PRUNEs and IHAVEs, each; a network has five topics
     topic_bytes_max: int = 128
     ids_max: int = 8192  # total message IDs; fits a burst of 5,000, which is go-libp2p's limit
     id_bytes_max: int = 64  # ours are 46
@@ -215,63 +218,67 @@ def _short_rpc(frame: bytes) -> Rpc:
 
 def _whole_rpc(frame: bytes, limits: RpcLimits) -> Rpc:
     parsed = parse_protobuf(RPC, frame, limits.frame_bytes_max)
-    publish = check_count("messages", parsed.publish, limits.messages_max)
-    subscriptions = check_count("subscriptions", parsed.subscriptions, limits.topics_max)
-    messages = tuple([decode_message(raw, limits) for raw in publish]) if publish else _NOTHING
-    wishes = _NOTHING
-    if subscriptions:
-        most = limits.topic_bytes_max
-        wishes = tuple([Subscription(each.subscribe, _topic(each.topic, most)) for each in subscriptions])
+    messages = wishes = _NOTHING
+    if publish := parsed.publish:
+        messages = tuple(_usable_messages(publish[: limits.messages_max], limits))
+    if subscriptions := parsed.subscriptions:
+        # A peer may have a thousand subscriptions, with ours anywhere among them.
+        named = _with_topics(subscriptions, limits.subscriptions_max, limits)
+        wishes = tuple([Subscription(each.subscribe, topic) for topic, each in named])
     if not parsed.HasField("control"):
         return Rpc(wishes, messages)
     return Rpc(wishes, messages, *_decode_control(parsed.control, limits))
+
+
+def _usable_messages(publish: Sequence[bytes], limits: RpcLimits) -> list[Message]:
+    """Skip the messages that others sign and relay but Lucid cannot check, such as those of an RSA key."""
+    messages = []
+    for raw in publish:
+        with suppress(MalformedError):
+            messages.append(decode_message(raw, limits))
+    return messages
+
+
+def _with_topics(entries: Sequence[Any], most: int, limits: RpcLimits) -> list[tuple[str, Any]]:
+    """Return the first entries with their topics, without those whose name cannot be one of ours."""
+    named = []
+    for entry in entries[:most]:
+        with suppress(MalformedError):
+            named.append((_topic(entry.topic, limits.topic_bytes_max), entry))
+    return named
 
 
 def _decode_control(
     control: Any, limits: RpcLimits
 ) -> tuple[tuple[Ihave, ...], tuple[bytes, ...], tuple[str, ...], tuple[Prune, ...], tuple[bytes, ...]]:
     most = limits.topics_max
-    longest = limits.topic_bytes_max
     room = limits.ids_max
-    ihave: list[Ihave] = []
-    iwant: list[bytes] = []
-    idontwant: list[bytes] = []
-    graft = prune = _NOTHING
+
+    def usable_ids(entry: Any) -> tuple[bytes, ...]:
+        nonlocal room
+        ids: list[bytes] = entry.ids[:room]
+        room -= len(ids)
+        if ids and max(map(len, ids)) > limits.id_bytes_max:  # rust-libp2p's default IDs are longer
+            return tuple([name for name in ids if len(name) <= limits.id_bytes_max])
+        return tuple(ids)
+
+    ihave = iwant = idontwant = graft = prune = _NOTHING
     if entries := control.ihave:
-        for each in check_count("IHAVEs", entries, most):
-            ids = _ids(each.ids, room, limits)
-            room -= len(ids)
-            ihave.append(Ihave(_topic(each.topic, longest), tuple(ids)))
+        ihave = tuple([Ihave(topic, usable_ids(each)) for topic, each in _with_topics(entries, most, limits)])
     if entries := control.iwant:
-        for each in check_count("IWANTs", entries, most):
-            ids = _ids(each.ids, room, limits)
-            room -= len(ids)
-            iwant.extend(ids)
+        iwant = tuple([name for each in entries[:most] for name in usable_ids(each)])
     if entries := control.idontwant:
-        for each in check_count("IDONTWANTs", entries, most):
-            ids = _ids(each.ids, room, limits)
-            room -= len(ids)
-            idontwant.extend(ids)
+        idontwant = tuple([name for each in entries[:most] for name in usable_ids(each)])
     if entries := control.graft:
-        graft = tuple([_topic(each.topic, longest) for each in check_count("GRAFTs", entries, most)])
+        graft = tuple([topic for topic, _ in _with_topics(entries, most, limits)])
     if entries := control.prune:
-        prune = tuple([_decode_prune(each, limits) for each in check_count("PRUNEs", entries, most)])
-    return tuple(ihave), tuple(iwant), graft, prune, tuple(idontwant)
+        prune = tuple([_decode_prune(topic, each, limits) for topic, each in _with_topics(entries, most, limits)])
+    return ihave, iwant, graft, prune, idontwant
 
 
-def _ids(ids: Any, room: int, limits: RpcLimits) -> list[bytes]:
-    if len(ids) > room:
-        raise MalformedError(f"a gossip frame has more than {limits.ids_max} message ids")
-    names: list[bytes] = ids[:]
-    if names and max(map(len, names)) > limits.id_bytes_max:
-        raise MalformedError(f"a gossip message id is longer than {limits.id_bytes_max} bytes")
-    return names
-
-
-def _decode_prune(prune: Any, limits: RpcLimits) -> Prune:
-    peers = check_count("exchanged peers", prune.peers, limits.exchanged_max)
-    ids = tuple([check_size("a peer id", each.id, limits.id_bytes_max) for each in peers])
-    return Prune(_topic(prune.topic, limits.topic_bytes_max), ids, prune.backoff)
+def _decode_prune(topic: str, prune: Any, limits: RpcLimits) -> Prune:
+    ids = [each.id for each in prune.peers[: limits.exchanged_max]]
+    return Prune(topic, tuple([name for name in ids if len(name) <= limits.id_bytes_max]), prune.backoff)
 
 
 def encode_publish(messages: Sequence[Message]) -> bytes:

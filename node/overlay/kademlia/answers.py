@@ -150,8 +150,11 @@ class DhtServer:
         return PING_FRAME
 
     def _closer(self, asker: NodeId, key: bytes) -> bytes:
+        """Return the nearest contacts. One that has dialled in without a known address is of no use to anyone."""
         nodes = self._table.closest(point(key), self._k + 1)
         locate = self._locate
+        if locate(self._me) and not all(map(locate, nodes)):  # simulated nodes have no addresses
+            nodes = [*filter(locate, self._table.closest(point(key), len(self._table)))][: self._k + 1]
         if asker in nodes:
             nodes.remove(asker)
         else:

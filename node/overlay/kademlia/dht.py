@@ -50,6 +50,7 @@ _KINDS: Final[dict[type[queries.Order], tuple[str, str, KadType]]] = {
     queries.FindProviders: ("find_providers", "find_providers", KadType.GET_PROVIDERS),
     queries.Bootstrap: ("join", "join", KadType.FIND_NODE),
 }
+_INVALID_VALUE: Final = "a response with a value that no validator accepts"
 _PING: Final = KadMessage(KadType.PING)
 
 
@@ -208,12 +209,12 @@ class Dht:
             return [Noted(Rejected(peer, str(error)))]
         record = message.record
         value = None
-        if message.type != waiting.kind or len(message.closer) > self._limits.lookup.k:
+        if message.type != waiting.kind:
             return [Noted(Rejected(peer, "the response does not match the request"))]
         if record is not None and waiting.call is not None:
             value = self._validate_record(now, waiting, record)
-            if value is None:
-                return [Noted(Rejected(peer, "a response with a value that no validator accepts"))]
+            if value is None:  # rust-libp2p stores and returns values unchecked, so this ends the wait too
+                return [Noted(Rejected(peer, _INVALID_VALUE)), *self.on_failed(now, peer, exchange)]
         del self._open[exchange]
         self._answered_at = now
         self._strangers.on_response(peer)
@@ -245,7 +246,10 @@ class Dht:
         return self._values.validate(now, waiting.key, record.value) if record.key == waiting.key else None
 
     def _take(self, call: queries.DhtCall, peer: NodeId, message: KadMessage, value: ValidatedValue | None) -> None:
-        call.lookup.on_response(peer, call.learn(message.closer))
+        closer = message.closer
+        if len(closer) > (k := self._limits.lookup.k):  # go-libp2p adds the target itself to its k nearest
+            closer = tuple(sorted(closer, key=lambda named: point(named.id) ^ point(call.key))[:k])
+        call.lookup.on_response(peer, call.learn(closer))
         match call.order:
             case queries.GetValue():
                 if value is not None:

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from consensus.encoding import MalformedError
-from node.overlay.protobufs import KAD, KAD_PEER, check_count, check_size, parse_protobuf
+from node.overlay.protobufs import KAD, KAD_PEER, check_size, parse_protobuf
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,13 +144,13 @@ def _decode_record(record: Any, limits: KadLimits) -> KadRecord:
 def _decode_peers(peers: Sequence[Any], limits: KadLimits) -> tuple[KadPeer, ...]:
     if not peers:
         return ()
-    return tuple([_decode_peer(peer, limits) for peer in check_count("peers", peers, limits.peers_max)])
+    return tuple([_decode_peer(peer, limits) for peer in peers[: limits.peers_max]])
 
 
 def _decode_peer(peer: Any, limits: KadLimits) -> KadPeer:
-    addresses = tuple(check_count("addresses", peer.addresses, limits.addresses_max))
-    if addresses and max(map(len, addresses)) > limits.address_bytes_max:
-        raise MalformedError(f"a peer address in a DHT message is longer than {limits.address_bytes_max} bytes")
+    # A Go peer on a host with many interfaces has more addresses than are of any use.
+    addresses = tuple([address for address in peer.addresses if len(address) <= limits.address_bytes_max])
+    addresses = addresses[: limits.addresses_max]
     connection = peer.connection
     if not 0 <= connection <= 3:
         raise MalformedError(f"a peer in a DHT message has the unknown connection type {connection}")

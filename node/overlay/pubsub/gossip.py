@@ -155,6 +155,13 @@ class Gossip:
             out.append(Send(peer, Channel.GOSSIP, self._hello))
         return out
 
+    def on_stream_renewed(self, peer: NodeId) -> list[Action]:
+        """Repeat our subscriptions, and the GRAFTs for the meshes in which we have a peer."""
+        if peer not in self._meshes.peers or not self._hello:
+            return []
+        grafts = wire.encode_rpc(wire.Rpc(graft=tuple(self.meshes_of(peer))))
+        return [Send(peer, Channel.GOSSIP, self._hello + grafts)]  # protobuf merges concatenated messages
+
     def on_peer_lost(self, now: Millis, peer: NodeId) -> list[Action]:
         """Forget a peer, except for its penalties."""
         if peer not in self._meshes.peers:
@@ -186,8 +193,8 @@ class Gossip:
         except MalformedError as error:
             return self._reject(now, peer, str(error))
         meshes = self._meshes
-        if subscriptions and not meshes.on_subscriptions(peer, subscriptions):
-            return self._reject(now, peer, f"a peer subscribed to more than {self._limits.topics_per_peer_max} topics")
+        if subscriptions:
+            meshes.on_subscriptions(peer, subscriptions, self._validators)
         out: list[Action] = []
         for message_id in idontwant[: self._limits.unwanted_max]:
             out.extend(self._has(now, peer, message_id))

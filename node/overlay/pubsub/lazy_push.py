@@ -109,8 +109,7 @@ class LazyPush:
             self._due.append((due, message_id, peer))
             share.asked += 1
             wanted.append(message_id)
-        if wanted:
-            out.append(Send(peer, Channel.GOSSIP, encode_rpc(Rpc(iwant=tuple(wanted)))))
+        out.extend([Send(peer, Channel.GOSSIP, encode_rpc(Rpc(iwant=some))) for some in self._by_frame(wanted)])
         return out
 
     def on_iwant(self, now: Millis, peer: NodeId, wanted: Sequence[bytes]) -> list[Action]:
@@ -180,7 +179,7 @@ class LazyPush:
             self._scores.on_offence(now, peer)
 
     def send_ihave(self, now: Millis, meshes: Meshes) -> list[Action]:
-        """Send IHAVE to some peers outside each mesh, with one frame per topic."""
+        """Send IHAVE to some peers outside each mesh."""
         limits = self._limits
         threshold = self._thresholds.gossip
         out: list[Action] = []
@@ -192,10 +191,14 @@ class LazyPush:
             if len(chosen) < limits.lazy:
                 chosen.extend(meshes.pick(list(mesh), limits.lazy - len(chosen)))
             chosen = [peer for peer in chosen if any(self.wants(peer, message_id) for message_id in ids)]
-            if chosen:
-                frame = encode_rpc(Rpc(ihave=(Ihave(topic, tuple(ids[: limits.advertised_max])),)))
+            for some in self._by_frame(ids[: limits.advertised_max]) if chosen else ():
+                frame = encode_rpc(Rpc(ihave=(Ihave(topic, some),)))
                 out.extend([Send(peer, Channel.GOSSIP, frame) for peer in chosen])
         return out
+
+    def _by_frame(self, ids: Sequence[bytes]) -> list[tuple[bytes, ...]]:
+        most = self._limits.frame_ids_max
+        return [tuple(ids[first : first + most]) for first in range(0, len(ids), most)]
 
     def _count(self, now: Millis, peer: NodeId) -> _Share:
         """Return a peer's quota usage, resetting the counters for a new heartbeat or history window."""

@@ -4,15 +4,16 @@
     negative score → prune              fewer than D_out outbound, or fewer than D_low good peers → graft more
 
 A pruned peer must wait for the backoff. A frame with GRAFTs before then counts as one offence, or two if it comes
-immediately. Its topics do not count separately, because a restarted peer has forgotten all of its backoffs. Peer
-exchange carries only IDs, because an address from an untrusted peer proves nothing, and the recipient looks them up.
+immediately. The first GRAFT of a topic is free if its backoff is older than the connection, because a restarted peer
+has forgotten it. Peer exchange carries only IDs, because an address from an untrusted peer proves nothing, and the
+recipient looks them up.
 
 Source: gossipsub-v1.0.md, "Router State", "Heartbeat"; gossipsub-v1.1.md, "Explicit Peering…" to "Opportunistic
 Grafting".
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from consensus.encoding import MalformedError
@@ -29,11 +30,13 @@ if TYPE_CHECKING:
 class _Member:
     """A connected peer."""
 
-    __slots__ = ("dialled", "topics")
+    __slots__ = ("dialled", "forgotten", "topics")
 
     def __init__(self, *, dialled: bool) -> None:
         self.dialled = dialled
         self.topics: dict[str, None] = {}
+        self.forgotten: set[str] = set()
+        """The topics whose backoffs date from an earlier connection."""
 
 
 class Meshes:
@@ -60,7 +63,8 @@ class Meshes:
 
     def enter(self, peer: NodeId, *, dialled: bool) -> None:
         """Add a connected peer."""
-        self.peers[peer] = _Member(dialled=dialled)
+        member = self.peers[peer] = _Member(dialled=dialled)
+        member.forgotten = {topic for topic in self.of if (topic, peer) in self._backoff}
 
     def lose(self, peer: NodeId) -> None:
         """Remove a disconnected peer, keeping its backoffs."""
@@ -88,17 +92,15 @@ class Meshes:
             self._back_off(topic, peer, Millis(now + backoff))
         return _post(mesh, Rpc(prune=(Prune(topic, (), backoff // 1000),)))
 
-    def on_subscriptions(self, peer: NodeId, subscriptions: Sequence[Subscription]) -> bool:
-        """Apply a peer's subscription changes. Return False, changing nothing, if it would have too many topics."""
+    def on_subscriptions(self, peer: NodeId, subscriptions: Sequence[Subscription], known: Container[str]) -> None:
+        """Apply a peer's subscription changes. Beyond its limit, only the `known` topics are kept."""
         state = self.peers[peer]
         topics = dict(state.topics)
         for subscribe, topic in subscriptions:
-            if subscribe:
-                topics[topic] = None
-            else:
+            if not subscribe:
                 topics.pop(topic, None)
-        if len(topics) > self._limits.topics_per_peer_max:
-            return False
+            elif topic in known or len(topics) < self._limits.topics_per_peer_max:
+                topics[topic] = None
         for topic in state.topics:
             if topic not in topics:
                 self._leaves(peer, topic)
@@ -106,7 +108,6 @@ class Meshes:
             if topic not in state.topics:
                 self._enters(peer, topic)
         state.topics = topics
-        return True
 
     def on_grafts(self, now: Millis, peer: NodeId, topics: Sequence[str]) -> list[Action]:
         """Add the peer to the requested meshes, or refuse with PRUNE. Topics we do not subscribe to are ignored."""
@@ -120,14 +121,16 @@ class Meshes:
                 continue
             until = self._backoff.get((topic, peer), 0)
             others: tuple[bytes, ...] = ()
-            if until > now:
+            if until > now and topic in state.forgotten:
+                state.forgotten.remove(topic)
+            elif until > now:
                 early = until - limits.prune_backoff_ms + limits.graft_flood_ms > now
                 offences = max(offences, 2 if early else 1)
             elif not self._scores.ok(now, peer, 0.0):
                 pass  # no peer exchange for a peer with a negative score
             elif len(mesh) >= limits.degree_high and not state.dialled:
                 others = self._others(now, topic, peer)
-            elif topic in state.topics or len(state.topics) < limits.topics_per_peer_max:
+            else:
                 if topic not in state.topics:  # a GRAFT implies a subscription
                     state.topics[topic] = None
                     self._enters(peer, topic)

@@ -115,7 +115,8 @@ class GossipLimits:
     cache_bytes_max: int = 32 << 20
 
     ihaves_max: int = 10  # per peer and heartbeat
-    advertised_max: int = 1_000  # IDs in one of our IHAVEs
+    advertised_max: int = 1_000  # IDs that we advertise per topic and heartbeat
+    frame_ids_max: int = 300  # IDs in one of our frames; rust-libp2p closes the stream above 16 KiB of them
     asked_max: int = 1_000  # IDs requested from one peer within followup_ms
     asks_max: int = 6  # peers asked for one message at a time
     promises_max: int = 8_192

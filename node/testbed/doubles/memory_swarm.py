@@ -175,6 +175,9 @@ class MemorySwarm:
                 for refused in [send] if dial is None else dial.add(send):
                     self._fail(refused)
 
+    def decline(self, request: Received, *, is_refused: bool) -> None:
+        """Do nothing: a request has no stream here, and its sender times out."""
+
     def drop(self, peer: NodeId, reason: str) -> None:
         """Close the link to a peer, if there is one."""
         del reason

@@ -77,6 +77,9 @@ class Sink:
     def post(self, one: Send) -> None:
         self.journal.append("send " + one.frame.decode())
 
+    def decline(self, request, *, is_refused) -> None:
+        pass
+
     def drop(self, peer: NodeId, reason: str) -> None:
         del peer
         self.journal.append("drop " + reason)

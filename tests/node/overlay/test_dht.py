@@ -416,13 +416,20 @@ def test_invalid_response_counts_as_no_response() -> None:
     part = make_dht(contacts=1)
     part.on_command(START, 5, FindNode(OTHERS[9]))
     before = state(part)
-    too_many = KadMessage(KadType.FIND_NODE, b"k", closer=named(OTHERS[:21]))
-    for frame in (b"\xff", encode_kad(too_many), kad_frame(KadType.GET_VALUE), b"\x08\x04" + b"\x42\x00" * 10_000):
+    for frame in (b"\xff", kad_frame(KadType.GET_VALUE)):
         actions = part.on_frame(START, PEER, frame, 1)
         assert [type(action) for action in actions] == [Noted]
         assert state(part) == before
     actions = part.on_timer(Millis(START + LIMITS.lookup.whole_ms), SWEEP)
     assert actions[-1] == Finished(5, NodesFound((), found=False, effort=Effort(0, 1, 0, 60_000), steps=(ANY,)))
+
+
+def test_answer_with_the_target_as_its_21st_peer_is_used() -> None:
+    """go-libp2p adds the target to its 20 nearest."""
+    part, target = make_dht(contacts=1), OTHERS[30]
+    part.on_command(START, 5, FindNode(target))
+    answer = KadMessage(KadType.FIND_NODE, peer_id(target), closer=named([*OTHERS[5:25], target]))
+    assert target in [send.peer for send in sent(part.on_frame(START, PEER, encode_kad(answer), 1)).values()]
 
 
 def test_get_returns_newest_of_quorum_and_repairs_stale_nodes() -> None:
@@ -445,15 +452,13 @@ def test_get_returns_newest_of_quorum_and_repairs_stale_nodes() -> None:
 
 
 def test_get_rejects_forged_value_or_wrong_key() -> None:
-    part = make_dht(contacts=1)
-    part.on_command(START, 1, GetValue(KEY))
-    rejected = [Noted(Rejected(PEER, "a response with a value that no validator accepts"))]
+    rejected = Noted(Rejected(PEER, "a response with a value that no validator accepts"))
     other = encode_kad(KadMessage(KadType.GET_VALUE, KEY, KadRecord(b"/t/other", value_of(1, START + DAY))))
     for frame in (kad_frame(KadType.GET_VALUE, KEY, b"forged"), other):
-        assert part.on_frame(START, PEER, frame, 1) == rejected
-    assert part.on_frame(START, PEER, kad_frame(KadType.GET_VALUE), 1)[-1] == Finished(
-        1, ValueFound(None, None, 0, 0, Effort(1, 1, 1, 0))
-    )
+        part = make_dht(contacts=1)
+        part.on_command(START, 1, GetValue(KEY))
+        first, *_, last = part.on_frame(START, PEER, frame, 1)
+        assert (first, last) == (rejected, Finished(1, ValueFound(None, None, 0, 0, Effort(0, 1, 0, 0))))
 
 
 def test_put_is_persisted_sent_to_nearest_and_counts_echoes() -> None:

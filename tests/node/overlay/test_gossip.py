@@ -664,9 +664,9 @@ def test_random_sequence_numbers_are_accepted_in_unordered_mode() -> None:
 def test_subscriptions_and_peers_are_bounded() -> None:
     rig = Rig(1, limits=GossipLimits(peers_max=1, topics_per_peer_max=3))
     (peer,) = rig.peers
-    before = state(rig.gossip)
-    rig.get(peer, Rpc(tuple(Subscription(subscribe=True, topic=f"t{n}") for n in range(3))))
-    assert state(rig.gossip) == before
+    rig.get(peer, Rpc((Subscription(subscribe=False, topic=TOPIC),)))
+    rig.get(peer, Rpc(tuple(Subscription(subscribe=True, topic=topic) for topic in (*map(str, range(1_000)), TOPIC))))
+    assert ([*rig.gossip._meshes.peers[peer].topics], rig.score(peer) >= 0) == (["0", "1", "2", TOPIC], True)
     assert rig.gossip.on_peer_up(rig.now, node(60), dialled=True) == [
         Noted(Throttled(node(60), "too many gossip peers"))
     ]
@@ -685,13 +685,48 @@ def hostile() -> list[bytes]:
         encode_publish([forged()]),
         encode_publish([message(b"Rejected")]),
         encode_publish([valid])[:-1],
-        encode_publish([valid._replace(raw=valid.raw[:-70])]),
         encode_publish([decode_message(valid.raw.replace(b"data", b"datb"))]),
-        b"\x12\x00",
-        encode_rpc(Rpc(graft=(TOPIC,))) + b"\x0a\x02\x12\x00",
-        encode_rpc(Rpc(tuple(Subscription(subscribe=True, topic=str(n)) for n in range(100)), graft=(TOPIC,))),
         b"\x0b" * 300,
     ]
+
+
+def test_what_other_libraries_may_send_is_skipped_without_a_penalty() -> None:
+    valid = message(b"data")
+    of_secp256k1_key = valid._replace(raw=valid.raw.replace(bytes.fromhex("08011220"), bytes.fromhex("08021220"), 1))
+    unsigned = valid._replace(raw=valid.raw[:-66])
+    rusts_ids = (b"1" * 71,) * 9_000
+    frame = Rpc(
+        (Subscription(subscribe=True, topic="t" * 300),),
+        (of_secp256k1_key, unsigned, valid),
+        (Ihave(TOPIC, rusts_ids), Ihave("", ())),
+        idontwant=rusts_ids[:1],
+        prune=(Prune("other", (bytes(80),) * 40),),
+    )
+    rig = Rig(8)
+    before = rig.score(rig.peers[0])
+    assert [fact.data for fact in reported(rig.get(rig.peers[0], frame))] == [b"data"]
+    assert rig.score(rig.peers[0]) >= before
+
+
+def test_restarted_peer_may_graft_each_topic_once_within_its_backoff() -> None:
+    rig = Rig(8)
+    peer = rig.peers[0]
+    rig.get(peer, Rpc(prune=(Prune(TOPIC),)))
+    rig.gossip.on_peer_up(rig.now, peer, dialled=False)
+    for is_penalised in (False, True):
+        rig.get(peer, Rpc(graft=(TOPIC,)))
+        assert (peer in rig.gossip._scores.tainted, peer in rig.gossip.mesh(TOPIC)) == (is_penalised, False)
+
+
+def test_control_frames_fit_the_limit_of_rust_libp2p() -> None:
+    rig = Rig(8)
+    ids = tuple(message(b"", number + 1).id for number in range(900))
+    frames = [send.frame for send in rig.get(rig.peers[0], Rpc(ihave=(Ihave(TOPIC, ids),))) if isinstance(send, Send)]
+    rig.get(rig.peers[1], Rpc(publish=tuple(message(b"", number + 1) for number in range(900))))
+    frames += [send.frame for send in rig.beat() if isinstance(send, Send) and decode_rpc(send.frame).ihave]
+    assert sum(len(decode_rpc(frame).iwant) for frame in frames) == len(ids)
+    assert len(frames) > 6
+    assert max(map(len, frames)) < 16 << 10
 
 
 @pytest.mark.parametrize("index", range(len(hostile())))

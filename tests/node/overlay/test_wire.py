@@ -309,27 +309,34 @@ CONTROL: Final = Rpc(
 
 
 @pytest.mark.parametrize(
-    ("limits", "reason"),
+    ("limits", "kept"),
     [
+        (RpcLimits(data_bytes_max=3), {"publish": ()}),
+        (RpcLimits(messages_max=1), {"publish": CONTROL.publish[:1]}),
+        (RpcLimits(subscriptions_max=0), {"subscriptions": ()}),
+        (RpcLimits(topics_max=0), dict.fromkeys(("ihave", "iwant", "graft", "prune", "idontwant"), ())),
+        (RpcLimits(topic_bytes_max=4), dict.fromkeys(("subscriptions", "publish", "ihave", "graft", "prune"), ())),
+        (RpcLimits(ids_max=1), {"iwant": (), "idontwant": ()}),
+        (RpcLimits(ids_max=2), {"idontwant": ()}),
         (
-            RpcLimits(frame_bytes_max=len(encode_rpc(CONTROL)) - 1),
-            "a protobuf message of 485 bytes exceeds the limit of 484",
+            RpcLimits(id_bytes_max=39),
+            {"ihave": (Ihave("topic", ()),), "iwant": (), "idontwant": (), "prune": (Prune("topic", (), 9),)},
         ),
-        (RpcLimits(data_bytes_max=3), "data of 4 bytes exceeds the limit of 3"),
-        (RpcLimits(messages_max=1), "2 messages exceed the limit of 1"),
-        (RpcLimits(topics_max=0), "1 subscriptions exceed the limit of 0"),
-        (RpcLimits(topic_bytes_max=4), "a gossip topic name has 7 bytes, but must have 1 to 4"),
-        (RpcLimits(ids_max=1), "a gossip frame has more than 1 message ids"),
-        (RpcLimits(ids_max=2), "a gossip frame has more than 2 message ids"),
-        (RpcLimits(id_bytes_max=39), "a gossip message id is longer than 39 bytes"),
-        (RpcLimits(exchanged_max=0), "1 exchanged peers exceed the limit of 0"),
+        (RpcLimits(exchanged_max=0), {"prune": (Prune("topic", (), 9),)}),
     ],
-    ids=str,
+    ids=range(9),
 )
-def test_every_gossip_frame_limit_is_enforced(limits: RpcLimits, reason: str) -> None:
+def test_what_exceeds_a_limit_of_a_gossip_frame_is_skipped(limits: RpcLimits, kept: dict[str, object]) -> None:
     frame = encode_rpc(CONTROL)
-    assert decode_rpc(frame) == CONTROL
-    assert refusal(decode_rpc, frame, limits) == reason
+    assert (decode_rpc(frame), decode_rpc(frame, limits)) == (CONTROL, CONTROL._replace(**kept))
+    too_long = refusal(decode_rpc, frame, RpcLimits(frame_bytes_max=len(frame) - 1))
+    assert too_long == "a protobuf message of 485 bytes exceeds the limit of 484"
+
+
+def test_surplus_contacts_and_addresses_are_skipped() -> None:
+    many = (KadPeer(b"", (bytes(257), *(b"a",) * 17)),) * 65
+    decoded = decode_kad(encode_kad(KadMessage(KadType.PING, closer=many, providers=many)))
+    assert decoded.closer == decoded.providers == (KadPeer(b"", (b"a",) * 16),) * 64
 
 
 @pytest.mark.parametrize(
@@ -345,14 +352,7 @@ def test_every_gossip_frame_limit_is_enforced(limits: RpcLimits, reason: str) ->
             "a value of 32769 bytes exceeds the limit of 32768",
         ),
         (KadMessage(KadType.PING, b"", KadRecord(b"", b"", "0" * 65)), "a time of 65 bytes exceeds the limit of 64"),
-        (KadMessage(KadType.PING, closer=(KadPeer(b""),) * 65), "65 peers exceed the limit of 64"),
-        (KadMessage(KadType.PING, providers=(KadPeer(b""),) * 65), "65 peers exceed the limit of 64"),
         (KadMessage(KadType.PING, closer=(KadPeer(bytes(65)),)), "a peer id of 65 bytes exceeds the limit of 64"),
-        (KadMessage(KadType.PING, closer=(KadPeer(b"", (b"",) * 17),)), "17 addresses exceed the limit of 16"),
-        (
-            KadMessage(KadType.PING, closer=(KadPeer(b"", (bytes(257),)),)),
-            "a peer address in a DHT message is longer than 256 bytes",
-        ),
         (
             KadMessage(KadType.PING, closer=(KadPeer(b"", (), 4),)),
             "a peer in a DHT message has the unknown connection type 4",
