@@ -168,6 +168,7 @@ class DaemonContext:
             rows=self.staged_rows,
             shedding=lambda: self.traffic.shedding,
             is_current=lambda node: self.presence.is_current(node),  # noqa: PLW0108
+            expects_strangers=True,
         )
         limits = limits_of(self.calendar, self.capacity, self.terms.storage_terms)
         return Peer(self.opened.secrets.identity, random.SystemRandom(), dependencies, limits, rows)

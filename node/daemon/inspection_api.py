@@ -125,7 +125,8 @@ class InspectionFeature:
         links, bans = context.swarm.connections(), context.peer.bans(now)
         releases = {node: advert.release for node, advert in context.presence.adverts()}
         rows = list[calls.PeerRow]()
-        for node in {*self._members(), *links, *bans}:
+        members = self._members()
+        for node in {*members, *links, *bans}:
             link, failure = links.get(node), context.swarm.history.failures.get(node)
             next_dial = None if link else context.swarm.next_dial(node)
             rows.append(
@@ -134,6 +135,7 @@ class InspectionFeature:
                     name=names.get(node.hex(), ""),
                     addresses=_readable(context.book.locate(node)),
                     release=releases.get(node),
+                    stranger=not (node in members or context.peer.is_member(node)),
                     always_on=node in self._always_on(),
                     state="banned" if node in bans else _state(link, failure),
                     connection=None if link is None else self._connection(node, link),
@@ -234,7 +236,7 @@ class InspectionFeature:
     def is_current(self) -> bool:
         """Return whether this node follows the chain that the other members see, as far as it can tell."""
         context = self._context
-        if context.chain is None or (not context.peer.connected and self._members()):
+        if context.chain is None or (not context.peer.connected_members and self._members()):
             return False
         participant = context.chain.participant
         return not (participant.is_behind or participant.is_syncing or context.sync_problem())

@@ -149,7 +149,7 @@ class StatusApi:
             "rpc": local_status.service_addresses(daemon.rpc),
             "web": local_status.service_addresses(daemon.web),
             "tor": local_status.tor_summary(daemon.tor, is_reachable=daemon.is_reachable()),
-            "peers": [node.hex() for node in daemon.peer.connected],
+            "peers": [node.hex() for node in daemon.peer.connected_members],
             "dial_errors": daemon.inspection.dial_errors(),
             "activity": daemon.inspection.activity(),
             "bytes_in": sum(received for received, _ in traffic.values()),

@@ -56,7 +56,7 @@ class StorageServices:
         store = opened.store
         chunks = opened.chunks
         secrets = opened.secrets
-        connected = lambda: peer.connected  # noqa: E731
+        connected = lambda: peer.connected_members  # noqa: E731
         self.replication = Replication(host, inventory, store, chunks, secrets, calendar, lots)
         self.index = IndexLog(host, peer)
         self.annotations = Annotations(store, chunks, secrets)

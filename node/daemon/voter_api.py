@@ -133,12 +133,12 @@ class VoterApi:
                 self._broadcast(Ballot(node, admit=False, voter=context.me), state.checkpoint.epoch)
 
     def _known_nodes(self, state: State) -> set[NodeId]:
-        """Return the nodes that the chain or the peer directory lists, and the connected ones."""
+        """Return the nodes that the chain or the peer directory lists, and the connected members."""
         context = self._context
         at = state.checkpoint
         known = {
             context.me,
-            *context.peer.connected,
+            *context.peer.connected_members,
             *(node for node, _ in context.presence.adverts()),
             *at.key_of,
             *at.registry.members,

@@ -148,7 +148,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     rpc: Annotated[ServiceAddresses | None, "The JSON-RPC server, if enabled."]
     web: Annotated[ServiceAddresses | None, "The web UI, if enabled."]
     tor: TorSummary | None
-    peers: Annotated[list[Hex], "Connected peers."]
+    peers: Annotated[list[Hex], "Connected members."]
     bytes_in: Annotated[int, "Bytes received on open connections."]
     bytes_out: Annotated[int, "Bytes sent on open connections."]
     traffic: NotRequired[TrafficStatus]

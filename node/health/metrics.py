@@ -60,7 +60,7 @@ groups:
 FORMER: Final = ("lucid_clock_offset_ms",)
 _METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None]], ...]] = (
     # name, type, help text, function that reads the value from a status
-    ("lucid_peers", "gauge", "Connected peers.", lambda status: len(status["peers"])),
+    ("lucid_peers", "gauge", "Connected members.", lambda status: len(status["peers"])),
     ("lucid_mesh_peers", "gauge", "Peers in the gossip mesh of the peer directory.", lambda status: status["mesh"]),
     ("lucid_contacts", "gauge", "Contacts in the DHT routing table.", lambda status: status["contacts"]),
     ("lucid_directory_nodes", "gauge", "Nodes in the peer directory.", lambda status: status["directory"]),

@@ -279,7 +279,6 @@ FINDINGS: Final = _by_name(
         "reference/payouts.md#requirements": "tron",
         "reference/payouts.md#use-a-provider": "tron.key",
         "reference/payouts.md#run-your-own-java-tron": "tron.calls, tron.receipts, tron.history, tron.events",
-        "reference/payouts.md#tron-nodes": "tron.sending",
         "reference/treasury.md#sign-and-send-an-order": "signatures",
         "reference/treasury.md#replace-a-key-or-change-the-caps": "routers",
         "reference/limits.md#growth-of-a-network": "network.crowded",

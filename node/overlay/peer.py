@@ -12,6 +12,9 @@ The components do not know about each other. The peer itself manages connections
 nodes, at most `high`, and none to a peer that gossip has graylisted (blocklist). One dial in each round goes to a
 bootstrap node or a node from the peer directory, because an attacker who fills our routing tables cannot fill those.
 
+A connection is not a member (`is_member`). A stranger takes part in gossip and the DHT, and is answered. It does not
+count towards `low`, is never asked for blocks or replicas, and loses its place first.
+
 Source: docs/internals/architecture.md.
 """
 
@@ -52,6 +55,7 @@ from node.overlay.machine import (
     Rejected,
     Send,
     SetTimer,
+    StreamRenewed,
     TimerFired,
     TimerKey,
     Verify,
@@ -70,6 +74,7 @@ if TYPE_CHECKING:
 DIRECTORY: Final = "directory"
 UPKEEP: Final[TimerKey] = ("peer", "upkeep")
 KEEPALIVE: Final = b""
+_DIRECTORY_CHANNELS: Final = (Channel.GOSSIP, Channel.LOGS)
 Row = tuple[str, tuple[int | str | bytes, ...]]
 
 
@@ -138,6 +143,8 @@ class PeerDependencies:
     """Whether a node advertises storage protocol 2."""
     shedding: Callable[[], Shedding] = field(default=lambda: Shedding.NONE)
     """Returns the traffic to avoid now because of the monthly limit."""
+    expects_strangers: bool = False
+    """Whether any libp2p program can connect. In a simulation, every node has joined the network."""
 
 
 class Peer:
@@ -154,6 +161,8 @@ class Peer:
         self._now = Millis(0)
         self._exchange = 0
         self._up: dict[NodeId, bool] = {}
+        self._strangers: dict[NodeId, None] = {}
+        """The connected peers that are not known as members yet."""
         self._known: dict[NodeId, None] = dict.fromkeys(node for node in around.seeds if node != me)
         self._blocklist = Blocklist(limits.blocks)
         self._heard: list[Out] = []
@@ -178,6 +187,7 @@ class Peer:
             TimerFired: self._on_timer,
             PeerUp: self._peer_up,
             PeerLost: self._peer_lost,
+            StreamRenewed: lambda _now, event: self.gossip.on_stream_renewed(event.peer),
             ClockStepped: self._on_clock_stepped,
             Command: self._command,
         }
@@ -264,6 +274,18 @@ class Peer:
         """The connected peers, oldest first."""
         return tuple(self._up)
 
+    @property
+    def connected_members(self) -> tuple[NodeId, ...]:
+        """The connected peers that are members, oldest first."""
+        return tuple(filter(self.is_member, self._up))
+
+    def is_member(self, node: NodeId) -> bool:
+        """Return whether a node has joined the network: the peer directory lists it, did so before, or it is a seed."""
+        around = self._around
+        if not around.expects_strangers or self.logs.directory.chain(node):
+            return True
+        return node in around.seeds or node in around.remembered()
+
     def bans(self, now: Millis) -> dict[NodeId, Millis]:
         """Return the end of each current ban."""
         return self._blocklist.active(now)
@@ -296,6 +318,10 @@ class Peer:
         return self._handlers[type(event)](now, event)
 
     def _on_received(self, now: Millis, event: Received) -> Sequence[Action]:
+        out = self._route_frame(now, event)
+        return [*out, *self._welcome_members(now)] if self._strangers and event.channel in _DIRECTORY_CHANNELS else out
+
+    def _route_frame(self, now: Millis, event: Received) -> Sequence[Action]:
         peer, channel, frame, exchange = event
         if self._blocklist.refuses(now, peer):  # still in flight when the peer was dropped
             return []
@@ -344,7 +370,21 @@ class Peer:
         out += self.gossip.on_peer_up(now, peer, dialled)
         out += self.dht.on_peer_up(now, peer, dialled)
         out += self._to_actions(now, self.reconcile.on_peer_up(now, peer, dialled))
-        out += self.replicate.on_peer_up(now, peer, dialled)
+        if not self.is_member(peer):
+            self._strangers[peer] = None
+            return out
+        return out + self._member_up(now, peer)
+
+    def _welcome_members(self, now: Millis) -> list[Action]:
+        """Treat the strangers as members whose entries have arrived. A newcomer connects before it publishes one."""
+        out: list[Action] = []
+        for peer in [peer for peer in self._strangers if self.logs.directory.chain(peer)]:
+            del self._strangers[peer]
+            out += self._member_up(now, peer)
+        return out
+
+    def _member_up(self, now: Millis, peer: NodeId) -> list[Action]:
+        out = [*self.replicate.on_peer_up(now, peer, self._up[peer])]
         if self.agreement is not None:
             out += self._to_actions(now, self.agreement.on_peer_up(now, peer))
         if self.clocks is not None:
@@ -355,7 +395,10 @@ class Peer:
         peer = event.peer
         if self._up.pop(peer, None) is None:
             return []
-        self._remember(peer)
+        if peer in self._strangers:
+            del self._strangers[peer]
+        else:
+            self._remember(peer)
         out: list[Action] = self.gossip.on_peer_lost(now, peer)
         out += self.dht.on_peer_lost(now, peer)
         out += self._to_actions(now, self.reconcile.on_peer_lost(now, peer))
@@ -504,7 +547,7 @@ class Peer:
 
     def _evict_connection(self, newcomer: NodeId) -> list[Action]:
         """Drop the oldest connection that no gossip mesh uses, so that a node at its limit can answer a new peer."""
-        older = [peer for peer in self._up if peer != newcomer]
+        older = [*self._strangers] or [peer for peer in self._up if peer != newcomer]
         needed = self.gossip.meshed
         victim = next((peer for peer in older if peer not in needed), older[0])
         return [Drop(victim, "this node has reached its connection limit")]
@@ -515,7 +558,7 @@ class Peer:
         if len(self.dht.table) < self.limits.low and len(self._known) + len(self._up) > len(self.dht.table):
             again = queries.Bootstrap((*self._around.seeds, *self._up))
             out += [action for action in self.dht.on_command(now, 0, again) if type(action) is not Finished]
-        missing = min(self.limits.low - len(self._up), self.limits.attempts)
+        missing = min(self.limits.low - len(self._up) + len(self._strangers), self.limits.attempts)
         if missing <= 0:
             return out
         anchors = self._free(now, self._anchors())
@@ -529,7 +572,7 @@ class Peer:
     def _candidates(self) -> Iterable[NodeId]:
         """Return the nodes that we could dial: routing table contacts and remembered peers."""
         peers = dict.fromkeys(self.dht.table.closest(self._rng.getrandbits(256), 4 * self.limits.low))
-        return peers | self._known | dict.fromkeys(self._around.remembered())
+        return filter(self.is_member, peers | self._known | dict.fromkeys(self._around.remembered()))
 
     def _anchors(self) -> Iterable[NodeId]:
         """Return the nodes that an attacker cannot hide from us: bootstrap nodes and peer directory authors."""

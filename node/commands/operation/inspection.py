@@ -80,8 +80,10 @@ def peers(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _peer_overview(known: calls.PeerList, title: _Title) -> Iterator[str]:
-    states = Counter(row["state"] for row in known["peers"])
+    states = Counter(row["state"] for row in known["peers"] if not row.get("stranger"))
     yield ", ".join(f"{count:,} {state}" for state, count in states.items()) or "This node knows no other member."
+    if strangers := sum(bool(row.get("stranger") and row["connection"]) for row in known["peers"]):
+        yield f"Also connected: {format_count(strangers, 'stranger')}, without having joined the network."
     connected = [
         (
             title(row["node"]),
@@ -92,7 +94,7 @@ def _peer_overview(known: calls.PeerList, title: _Title) -> Iterator[str]:
             f"{link['score']:g}",
             size(sum(one["received"] + one["sent"] for one in link["traffic"].values())),
             next(iter(row["addresses"]), "unknown"),
-            "always on" if row["always_on"] else "",
+            _remark(row),
         )
         for row in known["peers"]
         if (link := row["connection"])
@@ -115,7 +117,13 @@ def _peer_overview(known: calls.PeerList, title: _Title) -> Iterator[str]:
 
 
 def _state(row: calls.PeerRow) -> str:
-    return row["state"] + (", always on" if row["always_on"] else "")
+    return ", ".join(filter(None, (row["state"], _remark(row))))
+
+
+def _remark(row: calls.PeerRow) -> str:
+    if row.get("stranger"):
+        return "stranger"
+    return "always on" if row["always_on"] else ""
 
 
 def _milliseconds(value: float | None) -> str:

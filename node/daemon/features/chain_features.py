@@ -47,7 +47,7 @@ class SyncFeature:
         swarm, log = context.swarm, context.log
 
         def peers() -> list[NodeId]:
-            return [*context.peer.connected]
+            return [*context.peer.connected_members]
 
         self._server = SyncServer(home, store, chain, lambda: bool(context.traffic.shedding), log)
         swarm.serve_streams(PROTOCOL, self._server.serve, 3)

@@ -202,7 +202,7 @@ class RevisionFeature:
     async def _run(self) -> None:
         while True:
             await trio.sleep(FILE_CHECK_DELAY_S)
-            if peers := [*self._context.peer.connected]:
+            if peers := [*self._context.peer.connected_members]:
                 await self._ask([secrets.choice(peers)])
                 await self._wait_for_next_check()
 
@@ -223,7 +223,7 @@ class RevisionFeature:
     async def _report(self, request: Request[NewerNetworkArguments]) -> NewerNetworkResult:
         answers = 0
         if request.args["ask_peers"]:
-            peers = [*self._context.peer.connected]
+            peers = [*self._context.peer.connected_members]
             answers = await self._ask(secrets.SystemRandom().sample(peers, min(len(peers), _PEERS_ASKED)))
         return {"file": None if self._newest is None else write_file(self._newest, ()), "answers": answers}
 
@@ -294,7 +294,9 @@ class ContactsFeature:
         """Merge the peer directory and any invitation into the contacts, and return the invitation's contacts."""
         context = self._context
         invited = read_contacts(self._home.invited)
-        listed = with_directory(self._contacts, context.book.signed, context.peer.connected, context.host.clock.now())
+        listed = with_directory(
+            self._contacts, context.book.signed, context.peer.connected_members, context.host.clock.now()
+        )
         self._contacts = tuple(contact for contact in with_invited(listed, invited) if contact.node != context.me)
         context.book.set_remembered(self._contacts)
         return invited

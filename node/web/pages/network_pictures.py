@@ -51,7 +51,7 @@ def network_pictures(home: Home) -> NetworkPictures:
     """Ask the daemon for its peers and recent slots. Blocks."""
     peers, chain = list[PeerRow](), None
     with suppress(CommandError):  # the network has no chain, or the daemon is of an earlier release
-        peers = ask(home.path, PEERS)["peers"]
+        peers = [row for row in ask(home.path, PEERS)["peers"] if not row.get("stranger")]
         chain = ask(home.path, BLOCKS, BlocksArguments(slots=_SLOTS_DRAWN))
     misses = Counter(leader for row in (chain["slots"] if chain else ()) for leader in row["missed"] or ())
     return NetworkPictures(peers, peer_marks(peers), chain, misses.most_common())
