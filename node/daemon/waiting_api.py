@@ -19,7 +19,13 @@ from node.daemon.voter_api import VoterApi
 from node.exits import CommandError
 from node.health.waiting.calls import WAITING, WaitingItem, WaitingList
 from node.health.waiting.listing import with_stored_items
-from node.health.waiting.network import endorsement_items, pool_items, proposal_items, revision_items
+from node.health.waiting.network import (
+    endorsement_items,
+    pool_items,
+    proposal_items,
+    revision_items,
+    with_open_proposal,
+)
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms, newer
 from node.payouts.multisig.signer_advice import stored_removals
@@ -40,6 +46,8 @@ class WaitingApi:
         self._account = outbox.address
         self._fetched_terms = fetched_terms
         self._governance = GovernanceApi(chain, outbox, context.host.clock.now)
+        self._proposals: Sequence[ProposalRow] = ()
+        """The open proposals, as last read."""
         self._voters = VoterApi(context, chain.participant)
         self._pools = PoolApi(context.host, chain.participant)
         context.control.register(WAITING, self._list)
@@ -60,14 +68,16 @@ class WaitingApi:
         except CommandError as error:
             problem = str(error)
         unknown = [] if problem is None else [f"open votes are unknown: {problem}"]
-        return await trio.to_thread.run_sync(with_stored_items, home, items, unknown)
+        listed = await trio.to_thread.run_sync(with_stored_items, home, items, unknown)
+        return listed | {"waiting": [with_open_proposal(item, self._proposals) for item in listed["waiting"]]}
 
     async def _chain_items(self, request: Request[NoFields]) -> list[WaitingItem]:
         items = [
             *endorsement_items(await self._voters.members(request)),
             *pool_items(await self._pools.overview(request)),
         ]
-        if proposals := await self._governance.open_proposals():
+        self._proposals = proposals = await self._governance.open_proposals()
+        if proposals:
             names = await trio.to_thread.run_sync(member_names, self._context.opened.home)
             removed = await trio.to_thread.run_sync(self._removed_keys, proposals, names)
             items += proposal_items(proposals, self._account, names, removed)

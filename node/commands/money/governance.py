@@ -15,9 +15,10 @@ from node.chain.voting.governance_calls import (
     GovernedParameter,
     ProposalRow,
 )
+from node.commands.confirming import confirm_irreversible
 from node.commands.options import CommandParser, logged, not_logged
 from node.control.client import ask
-from node.exits import DONE, UsageError
+from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
 from node.payouts.multisig.signer_advice import stored_removals, stored_signers
@@ -75,7 +76,7 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
         case ["signers", *accounts] if len(accounts) == 3:
             proposal["signers"] = signers = [_account(text, home) for text in accounts]
             _check_signers(signers, home)
-            remark = _remark_on_signers([*map(parse, signers)], home, console)
+            remark = _remark_on_signers([*map(parse, signers)], home)
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
             proposal["parameter"] = parameter
             proposal["value"] = int(value)
@@ -87,10 +88,9 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
     return _submit(args, home, console, proposal, f"{_PROPOSER_VOTES} {remark}")
 
 
-def _remark_on_signers(signers: list[Address], home: Home, console: Console) -> str:
-    """Warn of a key that was removed, and return what follows the vote."""
-    if removed := stored_removals(home, signers, account_names(home)):
-        console.warn(f"warning: {removed}")
+def _remark_on_signers(signers: list[Address], home: Home) -> str:
+    """Return what follows the vote."""
+    if stored_removals(home, signers, {}):
         return "Propose the signers that `lucid-node wallet signers` shows on TRON instead."
     return "The treasury on TRON has these signers already." if {*signers} == {*stored_signers(home)[0]} else _TREASURY
 
@@ -126,9 +126,27 @@ def execute(args: argparse.Namespace, home: Home, console: Console) -> int:
     return _submit(args, home, console, {"do": "execute", "proposal": args.proposal}, _AFTER_EXECUTION)
 
 
+def _doubts(home: Home, action: GovernArguments) -> list[str]:
+    """Return why an action would undo or delay the recovery from a stolen key."""
+    if not stored_signers(home)[1] or action.get("support", "for") != "for":
+        return []
+    rows = [row for row in ask(home.path, GOVERNANCE)["proposals"] if row["until"] and "signers" in row["change"]]
+    named = {row["proposal"]: {*map(parse, row["change"]["signers"])} for row in rows}
+    if action["do"] != "propose":
+        chosen = [keys for name, keys in named.items() if name.startswith(action.get("proposal") or "")]
+        return [*filter(None, (stored_removals(home, keys, account_names(home)) for keys in chosen))]
+    wanted = {*map(parse, action.get("signers") or ())}
+    same = [f"proposal {name[:8]} names these signers already: vote on it" for name in named if named[name] == wanted]
+    return [*filter(None, [stored_removals(home, wanted, account_names(home))]), *same]
+
+
 def _submit(args: argparse.Namespace, home: Home, console: Console, action: GovernArguments, remark: str = "") -> int:
     """Submit a governance transaction through the daemon, and print its progress until it is final."""
     home.check()
+    if doubts := _doubts(home, action):
+        console.warn(*(f"warning: {doubt}" for doubt in doubts))
+        if not confirm_irreversible(console, (), "Continue?", "nothing was sent", yes=args.dry_run):
+            return NO
 
     def show_progress(update: Mapping[str, Any]) -> None:
         if update["final"]:

@@ -3,7 +3,6 @@
 import argparse
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 
 from consensus.ids import Address
 from node.accounts.account_names import account_names, format_account
@@ -21,9 +20,8 @@ from node.payouts.calls import (
     TreasurySignersArguments,
 )
 from node.payouts.multisig.expiry import describe_expiry
-from node.payouts.multisig.signer_advice import lag_of, signer_rows
-from node.payouts.multisig.signing import SigningReview, note_file
-from node.payouts.multisig.signing_rule import SigningRule
+from node.payouts.multisig.signer_advice import lag_of, signer_rows, stored_signers
+from node.payouts.multisig.signing import SigningReview, note_file, parse_accounts
 from node.payouts.multisig.transaction_files import (
     check_addresses,
     check_signable,
@@ -33,10 +31,10 @@ from node.payouts.multisig.transaction_files import (
     save_transaction,
     write_unsigned,
 )
+from node.payouts.multisig.view_calls import TREASURY_VIEW
 from node.payouts.transaction_review import transaction_problem
 from node.text.amounts import format_amount
 from node.text.console import Console
-from node.tron.addresses import parse
 from node.tron.transactions import SignedTransaction, read, signer_of, txid
 from node.wallet.describe_transaction import describe_transaction
 from pipeline.clock import wall_ms
@@ -118,9 +116,10 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     names = account_names(home)
     for row in signer_rows(signers, names):
         console.say(f"{row.who}  {row.state}")
+    _update_view(signers, home)
     is_vote_behind = lag_of(signers, names) is not None
     if signers["raw"] is not None and args.out:
-        review = write_unsigned(home, args.out, bytes.fromhex(signers["raw"]))
+        review = write_unsigned(home, args.out, bytes.fromhex(signers["raw"]), restored=args.restore)
         console.say(f"Wrote {args.out}. {note_file(home, args.out, 'wallet', review, ())}")
     elif signers["raw"] is not None:
         console.say("Add --out FILE to write the change, which two of the current signers must sign.")
@@ -141,13 +140,18 @@ def _replace(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError("--replace writes a file for two signers: add --out FILE")
     signers = ask(home.path, TREASURY_SIGNERS, TreasurySignersArguments(replace=args.replace, restore=args.restore))
     raw = bytes.fromhex(signers["raw"] or "")
-    review = write_unsigned(home, args.out, raw, is_emergency=True)
+    review = write_unsigned(home, args.out, raw, is_emergency=True, restored=args.restore)
     print_transaction(raw, review.names, console)
-    stolen = parse(args.replace[0])
-    others = replace(review, rule=SigningRule(review.rule.permission, {*review.rule.signers} - {stolen}))
-    console.say(f"Wrote {args.out}. {note_file(home, args.out, 'wallet', others, ())}")
+    console.say(f"  {review.key_changes}", f"Wrote {args.out}. {note_file(home, args.out, 'wallet', review, ())}")
     console.result({**signers, "file": args.out})
     return DONE
+
+
+def _update_view(signers: TreasurySigners, home: Home) -> None:
+    """Let `status` and the pages show a change at once, and not only after the daemon's next check."""
+    if (stored := stored_signers(home)[0]) and {*stored} != {*parse_accounts(signers["present"])}:
+        with suppress(CommandError):
+            ask(home.path, TREASURY_VIEW)
 
 
 def _print_advice(signers: TreasurySigners, home: Home, console: Console) -> None:
@@ -160,6 +164,8 @@ def _review(
 ) -> SigningReview:
     review = review_transaction(home, signed, is_emergency=is_emergency, restored=restored)
     print_transaction(signed.raw, review.names, console)
+    if review.key_changes:
+        console.say(f"  {review.key_changes}")
     print_signatures(review, console)
     if is_emergency:
         console.warn("Warning: --emergency sets the members' vote aside. Propose these signers to them afterwards.")
@@ -232,7 +238,7 @@ def _define_send(parser: CommandParser) -> None:
 def _define_signers(parser: CommandParser) -> None:
     parser.describe(
         logged(signers),
-        "Exits with 1 if they differ, unless it has written a replacement.",
+        "Exits with 1 if they differ, except with --replace.",
         examples=[
             "lucid-node wallet signers --out change.json",
             "lucid-node wallet signers --replace STOLEN_KEY NEW_KEY --out rescue.json",

@@ -52,6 +52,19 @@ def proposal_items(
             )
 
 
+def with_open_proposal(item: WaitingItem, proposals: Sequence[ProposalRow]) -> WaitingItem:
+    """Stop asking members to propose the signers on TRON once one has. A second proposal would split the vote."""
+    for row in proposals if item["code"] == WaitingCode.SIGNERS_REPLACED else ():
+        signers = sorted(signer.removeprefix("0x").lower() for signer in row["change"].get("signers", ()))
+        if " ".join(signers) == item["subject"]:
+            facts = item["message"].partition(". ")[0]
+            return item | {
+                "message": f"{facts}. Proposal {row['proposal'][:8]} elects the new signers",
+                "command": None,
+            }
+    return item
+
+
 def _describe_change(row: ProposalRow, names: Mapping[Address, str]) -> str:
     change = row["change"]
     if "signers" not in change:

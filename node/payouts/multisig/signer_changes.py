@@ -97,6 +97,8 @@ async def draft_replacement(
 ) -> bytes:
     """Build the change that replaces the first of `keys` by the second without a vote. Raises CommandError."""
     stolen, successor = keys
+    if removed := standing.returning([stolen]):
+        raise CheckFailedError(f"nothing is left to replace: {removed_keys.describe_removals(removed, names)}")
     if stolen not in standing.present:
         raise UsageError(
             f"{format_address(stolen)} is not a signer on TRON: give the stolen key first, which is one of "

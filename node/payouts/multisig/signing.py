@@ -4,7 +4,7 @@ review_signing: compare with the vote and with TRON ──→ the signer confirm
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from consensus.ids import Address
 from node.accounts.account_names import account_names, format_account
@@ -15,7 +15,7 @@ from node.home.data_directory import Home
 from node.network_spec.membership import current_payouts, joined_network
 from node.payouts.batches.batch import Approval
 from node.payouts.calls import REVIEW_SIGNING, SigningArguments, SigningTerms
-from node.payouts.multisig.signing_rule import SigningRule, format_choice
+from node.payouts.multisig.signing_rule import SigningRule, changed_keys, format_choice
 from node.text.console import shell_word
 from node.tron.addresses import format_address
 from node.tron.transactions import TronPermission, UpdatePermissions, read, txid
@@ -38,6 +38,18 @@ class SigningReview:
     caution: str | None = None
     """A drawback that does not forbid signing."""
     is_emergency: bool = False
+    is_restoring: bool = False
+
+    @property
+    def key_changes(self) -> str:
+        """A sentence on the keys that a change of signers removes and adds; empty for any other transaction."""
+        changes = changed_keys(read(self.raws[0]).operation, self.rule.permission)
+        parts = [
+            f"{verb} {' and '.join(format_account(key, self.names) for key in keys)}"
+            for verb, keys in zip(("removes", "adds"), changes, strict=True)
+            if keys
+        ]
+        return f"It {', and '.join(parts)}." if parts else ""
 
 
 def review_signing(
@@ -64,7 +76,10 @@ def review_signing(
         rule = SigningRule(None, elected)
         return SigningReview(raws, approvals, rule, names, unchecked=unchecked, is_emergency=is_emergency)
     findings = terms["problem"], terms["unchecked"], terms.get("caution")
-    return SigningReview(raws, approvals, _rule_of(terms), names, *findings, is_emergency)
+    rule = _rule_of(terms)
+    if is_emergency:
+        rule = replace(rule, distrusted=changed_keys(read(raws[0]).operation, rule.permission)[0])
+    return SigningReview(raws, approvals, rule, names, *findings, is_emergency, bool(restored))
 
 
 def _rule_of(terms: SigningTerms) -> SigningRule:
@@ -119,6 +134,8 @@ def note_file(home: Home, name: str, group: str, review: SigningReview, approval
     arguments = shell_word(name) + " --emergency" * review.is_emergency
     sign_command, send_command = (f"lucid-node {group} {verb} {arguments}" for verb in ("sign", "send"))
     step = next_step(review, approvals, sign_command, send_command)
+    if review.is_restoring:  # a reminder would urge others to put a removed key back
+        return f"{step} and their own --restore"
     last, payouts = read(review.raws[-1]), current_payouts(joined_network(home))
     if payouts is not None and last.operation.owner == payouts.treasury:
         passed = PassedFile(

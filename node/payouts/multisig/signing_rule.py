@@ -33,6 +33,8 @@ class SigningRule:
     permission: TronPermission | None = None
     """The keys that TRON accepts."""
     elected: Collection[Address] | None = None
+    distrusted: Collection[Address] = ()
+    """The keys that an emergency change removes. Their signatures count, but nobody is sent to ask for them."""
 
     @property
     def signers(self) -> tuple[Address, ...]:
@@ -78,7 +80,8 @@ class SigningRule:
     def missing(self, approvals: Iterable[Approval]) -> list[Address]:
         """Return the accounts that can still add a signature that counts."""
         signed = {approval.signer for approval in approvals}
-        return [signer for signer in self.signers if signer not in signed]
+        unsigned = [signer for signer in self.signers if signer not in signed]
+        return [signer for signer in unsigned if signer not in self.distrusted] or unsigned
 
     def shortfall(self, approvals: Sequence[Approval], what: str, command: str, names: Mapping[Address, str]) -> str:
         """Explain that `what` has too few signatures, which of them do not count, and who can run `command`."""
@@ -99,6 +102,14 @@ def permission_for(account: TronAccount, owner: Address, number: int, kind: type
     if permission is None or not int.from_bytes(permission.operations, "little") & wanted:
         return TronPermission("", NEEDED, ())
     return permission
+
+
+def changed_keys(operation: Operation, present: TronPermission | None) -> tuple[list[Address], list[Address]]:
+    """Return the keys that an operation removes from an account's owners, and those that it adds."""
+    if present is None or not isinstance(operation, UpdatePermissions):
+        return [], []
+    old, new = dict(present.keys), dict(operation.owner_permission.keys)
+    return [key for key in old if key not in new], [key for key in new if key not in old]
 
 
 def is_elected_change(change: UpdatePermissions, elected: Collection[Address]) -> bool:

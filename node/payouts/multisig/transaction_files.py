@@ -68,11 +68,13 @@ def save_transaction(file: TransactionFile, review: SigningReview, approval: App
     return approvals
 
 
-def write_unsigned(home: Home, name: str, raw: bytes, *, is_emergency: bool = False) -> SigningReview:
+def write_unsigned(
+    home: Home, name: str, raw: bytes, *, is_emergency: bool = False, restored: Sequence[str] = ()
+) -> SigningReview:
     """Write a transaction to a new file, and return who has to sign it."""
     with output(name) as file:
         file.write(encode_transaction(SignedTransaction(raw, ())))
-    return review_transaction(home, SignedTransaction(raw, ()), is_emergency=is_emergency)
+    return review_transaction(home, SignedTransaction(raw, ()), is_emergency=is_emergency, restored=restored)
 
 
 def encode_transaction(signed: SignedTransaction) -> bytes:

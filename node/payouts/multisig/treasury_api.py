@@ -27,7 +27,14 @@ from node.payouts.multisig.signer_changes import (
     draft_succession,
     read_standing,
 )
-from node.payouts.multisig.signing_rule import SigningRule, approvals_of, attach, is_elected_change, permission_for
+from node.payouts.multisig.signing_rule import (
+    SigningRule,
+    approvals_of,
+    attach,
+    changed_keys,
+    is_elected_change,
+    permission_for,
+)
 from node.payouts.multisig.treasury import draft_trx_move, has_permissions
 from node.payouts.transaction_review import transaction_problem_on_tron
 from node.payouts.tron_account_api import require_tron
@@ -219,10 +226,12 @@ class TreasuryApi:
             elected, problem = await self._compare_with_vote(operation, request.args)
             if problem := await self._restoring_problem(operation, confirmed) or problem:
                 raise CheckFailedError(problem)
-            rule = SigningRule(await self._permission(transaction), elected)
+            permission, is_emergency = await self._permission(transaction), request.args.get("emergency", False)
+            rule = SigningRule(permission, elected, changed_keys(operation, permission)[0] if is_emergency else ())
             if (selected := rule.select(approvals)) is None:  # the outbox would keep resending it as it is
                 names = await trio.to_thread.run_sync(self._names)
-                raise UnavailableError(rule.shortfall(approvals, "transaction", "lucid-node wallet sign FILE", names))
+                command = "lucid-node wallet sign FILE" + " --emergency" * is_emergency
+                raise UnavailableError(rule.shortfall(approvals, "transaction", command, names))
             if problem := await transaction_problem_on_tron(tron, self._payouts, signed.raw):
                 raise CheckFailedError(f"{problem}: nothing was sent")
             await request.progress({"txid": name})

@@ -75,6 +75,7 @@ def _review_values(home: Home, signed: SignedTransaction) -> dict[str, Any]:
     return {
         "described": describe_transaction(signed.raw, review.names),
         "warnings": [*warnings, *filter(None, (review.unchecked, review.caution))],
+        "key_changes": review.key_changes,
         "problem": review.problem,
         "signers": [format_account(approval.signer, review.names) for approval in counted],
         "is_signed": review.rule.is_met(counted),

@@ -46,12 +46,13 @@ from node.payouts.calls import (
     WaitArguments,
     accepted_fee,
 )
+from node.payouts.multisig.signer_advice import stored_removals
 from node.payouts.multisig.signing import parse_accounts
 from node.payouts.multisig.signing_rule import SigningRule
 from node.payouts.multisig.treasury_view import read_view
 from node.payouts.payrolls.due_file import read_due
 from node.text.value_parsers import dollars, dollars_or_all
-from node.tron.addresses import format_address
+from node.tron.addresses import format_address, parse
 from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -88,6 +89,7 @@ def payouts(home: Home) -> dict[str, Any]:
         return values
     names, view = account_names(home), read_view(home)
     values["treasury"] = {"address": format_address(paying.treasury), "tron": view and view["tron"]}
+    values["removed"] = stored_removals(home, [*map(parse, view["elected"])], names) if view else ""
     values["own"] = view and view["tron"] and view["tron"]["own"][0]
     try:
         values["wallet"] = ask(home.path, TRON_ACCOUNT)

@@ -17,10 +17,12 @@ from trio.testing import MockClock
 
 from consensus.ids import Address
 from consensus.rewards.revenue import FeeRule
+from node.chain.voting.governance_calls import GOVERNANCE
+from node.commands.money import governance
 from node.control.server import ControlServer
 from node.ethereum.secp256k1 import address_of, sign_digest
 from node.exits import CheckFailedError, UnavailableError
-from node.health.waiting.network import proposal_items
+from node.health.waiting.network import proposal_items, with_open_proposal
 from node.health.waiting.treasury import treasury_items
 from node.payouts.multisig import removed_keys
 from node.payouts.multisig.removed_keys import Elections
@@ -131,13 +133,17 @@ async def test_signers_replace_a_key_and_are_led_to_elect_its_successor(club, tm
     assert f"from {format_address(ANN)} or {format_address(BOB)}, with" in shown
     for member in (0, 1):
         shown = await club.run(member, re.findall("`(.*?)`", shown)[-1] + " --yes")
-        assert "no note" not in shown
+        assert f"It removes {format_address(STOLEN)}, and adds {format_address(NEW)}." in shown
+        assert ("no note" in shown, format_address(STOLEN) in shown.splitlines()[-1]) == (False, False)
     assert PROPOSAL in await club.run(1, re.findall("`(.*?)`", shown)[-1])
     assert await club.present() == [ANN, BOB, NEW]
 
     for home in (*club.homes, home_with_payouts(tmp_path / "restored", club.payouts)):
         (item,) = await club.look(home)
         assert (item["code"], item["command"]) == ("signers.replaced", PROPOSAL)
+    proposal = {"proposal": "ab" * 32, "change": {"signers": [f"0x{key.hex()}" for key in (NEW, ANN, BOB)]}}
+    assert with_open_proposal(item, [proposal])["command"] is None
+    assert "nothing is left to replace" in await club.run(0, command.replace("rescue", "again"), 1)
     shown = await club.run(0, "wallet signers --out change.json", 1)
     assert (PROPOSAL in shown, "voted out" in shown, Path("change.json").exists()) == (True, False, False)
 
@@ -202,7 +208,7 @@ async def test_change_by_another_wallet_is_told_from_a_vote_that_is_not_carried_
     assert "on or before" in item["message"]
 
 
-async def test_proposal_and_new_treasury_with_a_removed_key_are_advised_against(club):
+async def test_proposal_and_new_treasury_with_a_removed_key_are_advised_against(club, monkeypatch):
     await club.replace_key()
     await club.look(home := club.homes[0])
     assert stored_removals(home, [ANN, BOB, NEW], {}) == ""
@@ -211,6 +217,10 @@ async def test_proposal_and_new_treasury_with_a_removed_key_are_advised_against(
     rows = [row | {"state": state} for state in ("active", "ready")]
     items = [*proposal_items(rows, ANN, {}, {row["proposal"]: warning})]
     assert [item["command"] for item in items] == ["lucid-node governance vote abababab against", None]
+    overview, result = {"proposals": rows[:1]}, {"problem": None}
+    monkeypatch.setattr(governance, "ask", lambda _home, call, *_, **__: overview if call is GOVERNANCE else result)
+    for support, is_warned in (("for", True), ("against", False)):
+        assert ("may be stolen" in await club.run(0, f"governance vote abab {support} --dry-run")) is is_warned
     tools = SimpleNamespace(
         signers=club.elected, elected=club.elected, removed=lambda keys: stored_removals(home, keys, {})
     )
