@@ -35,6 +35,7 @@ PAGE_LINKS: Final[Mapping[str, str]] = {
     "/log": "Open the log",
     "/network": "Open Network",
     "/payouts": "Open Payouts",
+    "/payouts/signers": "Open the treasury's signers",
     "/remote": "Open Desktops",
     "/sessions": "Open the library",
     "/settings": "Open Settings",

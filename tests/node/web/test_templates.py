@@ -38,6 +38,7 @@ def test_vote_buttons_appear_only_for_active_proposals(state: str) -> None:
     row = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64, "in_force": 16, "fixed": None}
     row |= {"pending": 24, "pending_era": 7, "pending_from": AT}
     values = {"eligible": 9, "may_vote": True, "parameters": [row], "values": {"cooldownSlots": 16}, "signers": ["ab"]}
+    values |= {"removed": lambda _signers: ""}
     changes = [{"parameter": "cooldownSlots", "value": 20}, {"signers": ["aa", "bb", "cc"]}]
     page = render("governance.html", proposals=[proposal(state, change) for change in changes], who=str, **values)
     assert page.count('value="against"') == (2 if state == "active" else 0)
