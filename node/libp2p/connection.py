@@ -2,8 +2,10 @@
 
     reader: socket → decrypt → yamux.receive → listeners, in one step        writer: yamux.take → encrypt → socket
 
-Only the writer task writes to the socket, so a cancelled caller never leaves a partial message. Data queued in one step
-is sent as one Noise message. A write that stalls for `dead_after_ms` closes the connection.
+No caller writes to the socket, so a cancelled one never leaves a partial message. Data queued in one step is sent as
+one Noise message. While the writer is idle, the swarm's flusher sends that message if the kernel accepts it at once,
+and leaves the rest to the writer. Only one of the two holds encrypted data at a time, which keeps the messages in
+order. A write that stalls for `dead_after_ms` closes the connection.
 """
 
 from collections.abc import Callable
@@ -13,6 +15,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
+from node.libp2p.direct import DirectSocket, Flusher
 from node.libp2p.multistream import NegotiationInitiator, NegotiationResponder, UnsupportedProtocolError, proposal
 from node.libp2p.yamux import Allowance, Yamux, YamuxStream
 from node.net.limits import SwarmLimits
@@ -32,6 +35,8 @@ class NoiseStream:
 
     def __init__(self, stream: trio.abc.Stream, secured: "NoiseSession") -> None:
         self._stream = stream
+        self.direct = DirectSocket(stream) if isinstance(stream, trio.SocketStream) else None
+        self._receive_some = (self.direct or stream).receive_some
         self._seal = secured.seal
         self._unseal = secured.unseal
         self._held = bytearray(secured.early)
@@ -56,22 +61,30 @@ class NoiseStream:
     async def receive(self) -> bytes:
         """Return decrypted data, or b"" at end of stream. Raises MalformedError or the underlying stream's errors."""
         while not (plain := self._decrypt_buffered()):
-            data = await self._stream.receive_some(READ_BYTES)
+            data = await self._receive_some(READ_BYTES)
             if not data:
                 return b""
             self.received += len(data)
             self._held += data
         return plain
 
-    async def send(self, plain: bytes) -> None:
-        """Encrypt and send data. Cancelling this leaves the stream unusable."""
+    def encrypt(self, plain: bytes) -> bytes:
+        """Return data as Noise messages, and count them as sent. They must be sent before any later ones."""
         parts = []
         for at in range(0, len(plain), PLAIN_BYTES_MAX):
             message = self._seal(plain[at : at + PLAIN_BYTES_MAX])
             parts += [len(message).to_bytes(2, "big"), message]
         data = b"".join(parts)
-        await self._stream.send_all(data)
         self.sent += len(data)
+        return data
+
+    async def send(self, plain: bytes) -> None:
+        """Encrypt and send data. Cancelling this leaves the stream unusable."""
+        await self.send_encrypted(self.encrypt(plain))
+
+    async def send_encrypted(self, data: bytes) -> None:
+        """Send the result of `encrypt`. Cancelling this leaves the stream unusable."""
+        await self._stream.send_all(data)
 
     async def aclose(self) -> None:
         """Close the stream immediately."""
@@ -120,6 +133,7 @@ class Connection:
         allowance: Allowance,
         *,
         dialled: bool,
+        flusher: Flusher | None = None,
     ) -> None:
         self.peer: NodeId = stream.peer
         self.dialled = dialled
@@ -133,6 +147,9 @@ class Connection:
         self._ended = ended
         self._scope = trio.CancelScope()
         self._wakened = trio.Event()
+        self._flusher = flusher if stream.direct else None
+        self._is_writer_idle = False
+        self._unsent = b""
         self._pinged = self.heard
         self._is_timed = False
         self._stalled: dict[YamuxStream, tuple[int, float]] = {}
@@ -155,7 +172,20 @@ class Connection:
         return self._stream.received, self._stream.sent
 
     def _wake(self) -> None:
-        self._wakened.set()
+        if self._is_writer_idle and self._flusher is not None:
+            self._flusher.schedule(self._flush)
+        else:
+            self._wakened.set()
+
+    def _flush(self) -> None:
+        """Send one message without waiting. Anything more takes its turn among the tasks, under the deadline."""
+        direct = self._stream.direct
+        if self.closed or not self._is_writer_idle or direct is None:
+            return
+        self._unsent = direct.send_at_once(self._stream.encrypt(self.mux.take(PLAIN_BYTES_MAX)))
+        if self._unsent or self.mux.pending:
+            self._is_writer_idle = False
+            self._wakened.set()
 
     async def run(self) -> None:
         """Run until either side closes the connection, then reset all its streams."""
@@ -204,9 +234,12 @@ class Connection:
             while True:
                 if not mux.pending:
                     self._wakened = trio.Event()
+                    self._is_writer_idle = True
                     await self._wakened.wait()
+                    self._is_writer_idle = False
+                data, self._unsent = self._unsent or self._stream.encrypt(mux.take(PLAIN_BYTES_MAX)), b""
                 with trio.move_on_after(patience) as timer:
-                    await self._stream.send(mux.take(PLAIN_BYTES_MAX))
+                    await self._stream.send_encrypted(data)
                 if timer.cancelled_caught:
                     break
             reason = f"the peer accepted no data for {patience:g} s"

@@ -38,6 +38,7 @@ from node.libp2p.channels import (
 )
 from node.libp2p.connection import Connection, NoiseStream, agree_on_yamux
 from node.libp2p.dialling import Backoff, Dialler, PendingDial
+from node.libp2p.direct import Flusher
 from node.libp2p.framing import prefix_length
 from node.libp2p.identify import identify
 from node.libp2p.multistream import NegotiationResponder
@@ -150,6 +151,7 @@ class Libp2pSwarm:
         self._proving: dict[trio.CancelScope, None] = {}
         self._numbers = 0
         self._host_events = HostEventQueue()
+        self._flusher = Flusher()
         self._board = Switchboard(limits, self._host_events.deliver, self._number)
         self._nursery: trio.Nursery | None = None
         self._identified = b""
@@ -160,6 +162,7 @@ class Libp2pSwarm:
         """Listen for peers and pass network events to `deliver` until cancelled, then close all connections."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._host_events.run, deliver)
+            nursery.start_soon(self._flusher.run)
             self._nursery = nursery
             try:
                 addresses = await nursery.start(self._transport.listen, self._accept)
@@ -376,7 +379,14 @@ class Libp2pSwarm:
     async def _carry(self, sealed: NoiseStream, early: bytes, *, dialled: bool) -> None:
         peer = sealed.peer
         connection = Connection(
-            sealed, early, self.limits, self._on_stream, self._on_closed, self._allowance, dialled=dialled
+            sealed,
+            early,
+            self.limits,
+            self._on_stream,
+            self._on_closed,
+            self._allowance,
+            dialled=dialled,
+            flusher=self._flusher,
         )
         if not self._links:
             self._backoff.end_rests()

@@ -14,20 +14,20 @@ from node.libp2p.connection import NoiseStream
 
 def main() -> None:
     post = Channels.post
-    send = NoiseStream.send
+    encrypt = NoiseStream.encrypt
     with Path(sys.argv.pop(1)).open("a", buffering=1) as log:
 
         def counted_post(self, message):
             print(message.channel.name.lower(), len(message.frame), file=log)
             post(self, message)
 
-        async def counted_send(self, plain):
-            before = self.sent
-            await send(self, plain)
-            print("wire", self.sent - before, file=log)
+        def counted_encrypt(self, plain):
+            data = encrypt(self, plain)
+            print("wire", len(data), file=log)
+            return data
 
         Channels.post = counted_post
-        NoiseStream.send = counted_send
+        NoiseStream.encrypt = counted_encrypt
         runpy.run_module("node", run_name="__main__")
 
 

@@ -308,6 +308,7 @@ class Gossip:
             if is_long:
                 out.extend(self._has(now, peer, message_id))
             if message_id in seen or author == self._me or topic not in topics:
+                self._cache.add_holder(message_id, peer)
                 continue
             if not self._authors.admits(now, author, message_id[-wire.SEQNO_BYTES :], len(raw)):
                 self._lazy.on_message(now, message_id)
@@ -340,6 +341,7 @@ class Gossip:
                 else:
                     self._cache.put(kept)
                     fresh.append(Outgoing(kept, peer))
+                self._cache.add_holder(message_id, peer)
         if fresh:
             self._send(now, self._pacer.relay(now, fresh), out)
         return reason

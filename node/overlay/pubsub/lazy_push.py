@@ -6,7 +6,8 @@ honest links stall too. Each kept promise cancels one offence. Up to `asks_max` 
 since the first response may be lost.
 
 IHAVE goes to peers outside the mesh. If there are fewer than `lazy` of them, mesh peers receive it too. In a network of
-ten nodes all peers are in the mesh, and a frame dropped by a full send queue would otherwise never be recovered.
+ten nodes all peers are in the mesh, and a frame dropped by a full send queue would otherwise never be recovered. No
+peer is told of a message that it has sent us, which leaves little to tell the mesh.
 
 Source: gossipsub-v1.0.md, "Gossip emission"; gossipsub-v1.1.md, "Adaptive Gossip Dissemination", "Spam Protection
 Measures".
@@ -190,10 +191,15 @@ class LazyPush:
             chosen = list(meshes.pick(able, max(limits.lazy, len(able) * limits.lazy_percent // 100)))
             if len(chosen) < limits.lazy:
                 chosen.extend(meshes.pick(list(mesh), limits.lazy - len(chosen)))
-            chosen = [peer for peer in chosen if any(self.wants(peer, message_id) for message_id in ids)]
-            for some in self._by_frame(ids[: limits.advertised_max]) if chosen else ():
-                frame = encode_rpc(Rpc(ihave=(Ihave(topic, some),)))
-                out.extend([Send(peer, Channel.GOSSIP, frame) for peer in chosen])
+            newest = ids[: limits.advertised_max]
+            frames: dict[tuple[bytes, ...], list[bytes]] = {}
+            for peer in chosen:
+                missed = self._cache.possibly_missed(peer, newest)
+                if not any(self.wants(peer, message_id) for message_id in missed):
+                    continue
+                if missed not in frames:
+                    frames[missed] = [encode_rpc(Rpc(ihave=(Ihave(topic, some),))) for some in self._by_frame(missed)]
+                out.extend([Send(peer, Channel.GOSSIP, frame) for frame in frames[missed]])
         return out
 
     def _by_frame(self, ids: Sequence[bytes]) -> list[tuple[bytes, ...]]:

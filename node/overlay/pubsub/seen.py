@@ -9,6 +9,7 @@ Source: gossipsub-v1.0.md, "Message Cache"; libp2p/specs pubsub, "Message Identi
 """
 
 from collections import deque
+from collections.abc import Iterable
 
 from consensus.ids import Millis, NodeId
 from node.overlay.pubsub.scoring import Authors
@@ -59,6 +60,7 @@ class Cache:
     def __init__(self, limits: GossipLimits) -> None:
         self._limits = limits
         self._messages: dict[bytes, Message] = {}
+        self._holders: dict[bytes, list[NodeId]] = {}
         self._order: deque[tuple[int, bytes]] = deque()
         self._bytes = 0
         self._beat = 0
@@ -71,6 +73,7 @@ class Cache:
         limits = self._limits
         self._bytes += len(message.raw)
         self._messages[message.id] = message
+        self._holders[message.id] = [message.author]
         self._order.append((self._beat, message.id))
         while len(self._messages) > limits.cache_messages_max or self._bytes > limits.cache_bytes_max:
             self._drop()
@@ -78,6 +81,16 @@ class Cache:
     def get(self, message_id: bytes) -> Message | None:
         """Return the message with this ID, or None."""
         return self._messages.get(message_id)
+
+    def add_holder(self, message_id: bytes, peer: NodeId) -> None:
+        """Record that a peer has sent us a message, if that is still cached."""
+        holders = self._holders.get(message_id)
+        if holders is not None and len(holders) <= self._limits.degree_high and peer not in holders:
+            holders.append(peer)
+
+    def possibly_missed(self, peer: NodeId, ids: Iterable[bytes]) -> tuple[bytes, ...]:
+        """Return the IDs of those cached messages that a peer has neither written nor sent to us."""
+        return tuple([message_id for message_id in ids if peer not in self._holders[message_id]])
 
     def ids_to_advertise(self) -> dict[str, list[bytes]]:
         """Return the IDs to advertise in this heartbeat, by topic, newest first."""
@@ -98,4 +111,5 @@ class Cache:
 
     def _drop(self) -> None:
         _, message_id = self._order.popleft()
+        del self._holders[message_id]
         self._bytes -= len(self._messages.pop(message_id).raw)

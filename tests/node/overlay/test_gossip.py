@@ -385,18 +385,23 @@ def test_ihave_goes_to_non_mesh_peers_for_three_heartbeats() -> None:
     rig = Rig(20)
     rig.beat()
     came = message(b"data")
-    rig.get(rig.peers[0], Rpc(publish=(came,)))
+    rig.get(rig.gossip.mesh(TOPIC)[0], Rpc(publish=(came,)))
     for beat in range(5):
         told = [peer for peer, rpc in frames(rig.beat()) if rpc.ihave == (Ihave(TOPIC, (came.id,)),)]
         assert len(told) == (GossipLimits().lazy if beat < 3 else 0)
         assert not set(told) & set(rig.gossip.mesh(TOPIC))
 
 
-def test_ihave_goes_to_mesh_peers_if_there_are_no_others() -> None:
+def test_without_other_peers_ihave_goes_to_the_mesh_peers_that_may_lack_a_message() -> None:
     rig = Rig(4)
     rig.beat()
-    rig.get(rig.peers[0], Rpc(publish=(message(b"data"),)))
-    assert {peer for peer, rpc in frames(rig.beat()) if rpc.ihave} == set(rig.peers)
+    first, second = message(b"first"), message(b"second", 2)
+    rig.get(rig.peers[0], Rpc(publish=(first, second)))
+    rig.get(rig.peers[1], Rpc(publish=(second,)))
+    both = (second.id, first.id)
+    for _ in range(GossipLimits().history_advertised):
+        told = {peer: rpc.ihave[0].ids for peer, rpc in frames(rig.beat()) if rpc.ihave}
+        assert told == {rig.peers[1]: (first.id,), rig.peers[2]: both, rig.peers[3]: both}
 
 
 def test_ihave_triggers_iwant_for_missing_ids_and_iwant_is_served() -> None:
