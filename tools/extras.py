@@ -15,7 +15,12 @@ SEPARATE_LOCKS: Final = {
     "selkies": "tests/bench/selkies.lock",
     "manual": "tools/manual/requirements.lock",  # Sphinx, which no installed Lucid needs
 }
-CONDA_PACKAGES: Final = {"mongodb": "mongodb>=7", "xpra": "xpra=6.2.2"}
+CONDA_PACKAGES: Final = {"mongodb": "mongodb>=7", "xpra": "xpra=6.2.2", "go": "go-nocgo>=1.26.8", "rust": "rust>=1.88"}
+PEER_BUILDS: Final = {
+    "go": "go build -o {folder}/bin/go-peer .",
+    "rust": "cargo install -q --locked --force --path . --root {folder} --target-dir {folder}/target",
+}
+"""The commands that compile the libp2p peers in tests/interop, by language."""
 
 
 def install_extra(part: str) -> None:
@@ -29,6 +34,8 @@ def install_extra(part: str) -> None:
         match name:
             case "js":
                 _install_js(ROOT / value)
+            case "peer":
+                _build_peer(value)
             case "promtool":
                 _extract_promtool(value)
             case "libp2p":
@@ -100,6 +107,30 @@ def _add_libp2p() -> None:
     if not _has_stamp(stamp, digest := checksum((ROOT / lock).read_bytes())):
         install_locked(PYTHON, lock)
         stamp.write_text(f"{digest}\n", encoding="utf-8")
+
+
+def _build_peer(language: str) -> None:
+    """Compile a peer into .run/peers-built. Debian's compilers are too old, so conda-forge's replace one that fails."""
+    source, folder = ROOT / "tests" / "interop" / language, RUN / "peers-built" / language
+    digest = checksum(*(file.read_bytes() for file in sorted(source.rglob("*")) if file.is_file()))
+    if _has_stamp(folder / "stamp", digest):
+        return
+    report(f"compiling {source.relative_to(ROOT)}, which takes several minutes the first time")
+    folder.mkdir(parents=True, exist_ok=True)
+    command = [word.format(folder=folder) for word in PEER_BUILDS[language].split()]
+
+    def builds() -> bool:
+        path = f"{RUN / language / 'env' / 'bin'}{os.pathsep}{os.environ['PATH']}"
+        environment = os.environ | {"PATH": path, "CGO_ENABLED": "0"}
+        return bool(shutil.which(command[0], path=path)) and succeeds(*command, cwd=source, env=environment)
+
+    if not builds():
+        _install_from_conda(language)
+        if not builds():
+            needed = f"{CONDA_PACKAGES[language]}, or micromamba to fetch it from conda-forge"
+            report(f"the {language} peer could not be compiled, so its tests will fail: install {needed}; see {LOG}")
+            return
+    (folder / "stamp").write_text(f"{digest}\n", encoding="utf-8")
 
 
 def _install_from_conda(name: str) -> None:

@@ -29,6 +29,14 @@ PACKAGES: Final = ROOT / ".venv" / "interop"
 PATIENCE_S: Final = 600.0
 
 
+def compiled(language: str, **options: object) -> tuple[str, ...]:
+    """Return the command that runs the peer in tests/interop/go or tests/interop/rust."""
+    program = ROOT / ".run" / "peers-built" / language / "bin" / f"{language}-peer"
+    if not program.exists():
+        raise FileNotFoundError(f"the {language} peer is not compiled: run ./lucid setup peer={language}")
+    return str(program), json.dumps(options)
+
+
 def js(program: str) -> tuple[str, ...]:
     """Link the scripts of tests/bench/js next to their packages, and return the command that runs one."""
     for file in (ROOT / "tests" / "bench" / "js").glob("*.mjs"):
@@ -41,10 +49,10 @@ def js(program: str) -> tuple[str, ...]:
 class NodeGroup:
     """A group of node processes, which are killed when the context exits."""
 
-    def __init__(self, command: Sequence[str], count: int) -> None:
+    def __init__(self, command: Sequence[str], count: int, first: int = 0) -> None:
         self._processes = [
             subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", "--", *command, str(number)],
+                ["setpriv", "--pdeathsig", "KILL", "--", *command, str(first + number)],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 bufsize=0,
@@ -70,6 +78,15 @@ class NodeGroup:
 
     def __len__(self) -> int:
         return len(self._processes)
+
+    def cpu_s(self) -> float:
+        """Return the CPU time of all nodes so far, from the clock that clock_getcpuclockid(3) would name for each."""
+        return sum(time.clock_gettime(~process.pid << 3 | 2) for process in self._processes)
+
+    def mean_mb(self) -> float:
+        """Return the nodes' mean resident memory."""
+        pages = sum(int(Path(f"/proc/{process.pid}/statm").read_text().split()[1]) for process in self._processes)
+        return pages * os.sysconf("SC_PAGE_SIZE") / 1e6 / len(self)
 
     def ask(self, requests: Mapping[int, Mapping[str, object]]) -> dict[int, Any]:
         """Send one request to each of the given nodes, and return their responses."""

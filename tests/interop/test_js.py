@@ -8,72 +8,26 @@ specification (tests/interop/peer.mjs).
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
-from random import Random
 from typing import Final
 
 import pytest
 import trio
 
-from consensus.ids import Millis, Network, NodeId
-from consensus.reasons import Acceptance
-from consensus.signing import KeyPair, verify_as_is
+from consensus.ids import NodeId
 from node.libp2p.channels import COMPRESSION, EXCHANGE_PROTOCOLS, FRAME_PROTOCOLS
 from node.libp2p.identify import AGENT, PROTOCOL_VERSION
-from node.libp2p.swarm import IDENTIFY, PING, Libp2pSwarm
-from node.net.clock import SteadyClock
-from node.net.host import Host
-from node.net.loopback import Loopback
+from node.libp2p.swarm import IDENTIFY, PING
 from node.net.multiaddrs import format_multiaddr
 from node.overlay.kademlia.queries import GetValue, PutValue, ValueFound, ValuePut
-from node.overlay.kademlia.values import NamedValue, key_of, write
-from node.overlay.machine import Rejected
-from node.overlay.peer import Peer, PeerDependencies, PeerLimits
-from node.overlay.pubsub.topics import Delivered, Publish, Subscribe
-from node.testbed.doubles.memory_store import MemoryStore
+from node.overlay.kademlia.values import key_of
+from node.overlay.pubsub.topics import Publish
 from tests.interop.js import JsNode, JsNodeError, js_node, until
+from tests.interop.our_peer import NETWORK, ROOM, OurPeer
 from tests.node.net.swarms import keys_of
 
 pytestmark = [pytest.mark.component, pytest.mark.extended]
 
-NETWORK: Final = Network(bytes(range(32)))
-ROOM: Final = "room"
-HOUR: Final = 3_600_000
 JS: Final = keys_of(77)
-
-
-class OurPeer:
-    """A peer configured as in the daemon, but running standalone."""
-
-    def __init__(self, number: int, book: dict[NodeId, tuple[bytes, ...]]) -> None:
-        self.keys = keys_of(number)
-        self.id = NodeId(self.keys.public)
-        around = PeerDependencies(
-            NETWORK,
-            verify_as_is,
-            tuple(book),
-            locate=lambda node: book.get(node, ()),
-            rules={ROOM: lambda _topic, _author, _data: Acceptance.ACCEPT},
-        )
-        self.peer = Peer(self.keys, Random(number), around, PeerLimits(), {})
-        swarm = Libp2pSwarm(self.keys, Loopback(), around.locate, Random(number))
-        self.clock = SteadyClock()
-        self.host = Host(self.peer, swarm, MemoryStore(), self.clock)
-        self.delivered: list[Delivered] = []
-        self.rejected: list[Rejected] = []
-        self.host.on_fact(Delivered, self.delivered.append)
-        self.host.on_fact(Rejected, self.rejected.append)
-        self.addresses: tuple[bytes, ...] = ()
-
-    async def start(self, nursery: trio.Nursery) -> None:
-        self.addresses = await nursery.start(self.host.run)
-        await self.host.request(Subscribe(ROOM))
-
-    def value(self, keys: KeyPair, body: bytes, sequence: int = 1) -> bytes:
-        return write(
-            keys,
-            NETWORK,
-            NamedValue(NodeId(keys.public), b"name", sequence, Millis(self.clock.now() + HOUR), body),
-        )
 
 
 class MixedNetwork:
