@@ -35,8 +35,8 @@ MODULES: Final = {
     "transfer": "nettransfer",
 }
 """The modules that are not named after their benchmark."""
-ENCLOSED: Final = ("link", "session")
-"""The benchmarks that run in a network namespace without a route out, because they start other makers' servers."""
+ENCLOSED: Final = ("dht", "gossip", "link", "session")
+"""The benchmarks that run in a network namespace without a route out, because they start other makers' programs."""
 SMALLEST_TIMEOUT_S: Final = 1800
 
 

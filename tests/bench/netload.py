@@ -6,7 +6,6 @@ import struct
 import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
 from typing import Final
 
 import trio
@@ -15,7 +14,7 @@ TOPIC: Final = "bench"
 MESSAGE_BYTES: Final = 200
 HEAD: Final = struct.Struct("!dI")
 """A message's publication time on CLOCK_MONOTONIC, and its number."""
-DEGREE, DEGREE_LOW, DEGREE_HIGH, HEARTBEAT_S = 6, 4, 12, 1
+DEGREE_LOW: Final = 4
 
 
 def make_message(number: int, size: int = MESSAGE_BYTES) -> bytes:
@@ -46,8 +45,3 @@ def write_response(answer: object) -> None:
     """Write a JSON line to stdout."""
     sys.stdout.write(json.dumps(answer) + "\n")
     sys.stdout.flush()
-
-
-def resident_mb() -> float:
-    """Return this process's current resident memory."""
-    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6

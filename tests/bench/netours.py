@@ -32,7 +32,6 @@ from tests.bench.netload import (
     MESSAGE_BYTES,
     TOPIC,
     publish_on_schedule,
-    resident_mb,
     serve_requests,
     write_response,
 )
@@ -123,8 +122,6 @@ class OurNode:
             "mesh": len(self.peer.gossip.mesh(TOPIC)),
             "links": len(self.peer.connected),
             "contacts": len(self.peer.dht.table),
-            "cpu": time.process_time(),
-            "mb": resident_mb(),
             "got": len(self.got),
             "received": sum(received for received, _ in self.swarm.traffic().values()),
         }
@@ -153,7 +150,7 @@ class OurNode:
         key = key_of(self.me, value.name)
         done = await self.host.request(PutValue(key, write(self.keys, NETWORK, value)))
         assert isinstance(done, ValuePut), done
-        return {"address": key.hex(), "kept": done.stored}
+        return {"address": key.hex()}
 
     async def get(self, request: Mapping[str, Any]) -> object:
         """Get a value."""

@@ -4,7 +4,7 @@ import { kadDHT, passthroughMapper } from '@libp2p/kad-dht'
 import { ping } from '@libp2p/ping'
 import { multiaddr } from '@multiformats/multiaddr'
 
-import { figures, obey, started } from './node.mjs'
+import { obey, started } from './node.mjs'
 
 const bytes = text => new TextEncoder().encode(text)
 
@@ -32,11 +32,8 @@ const actions = {
     return dht.routingTable.size
   },
   put: async ({ name }) => {
-    let kept = 0
-    for await (const event of dht.put(bytes(`/t/${name}`), bytes(`the value of ${name}`))) {
-      if (event.name === 'PEER_RESPONSE' && event.messageName === 'PUT_VALUE') kept++
-    }
-    return { address: `/t/${name}`, kept }
+    for await (const _ of dht.put(bytes(`/t/${name}`), bytes(`the value of ${name}`))) {}
+    return { address: `/t/${name}` }
   },
   // Return the best value once the lookup has ended.
   get: async ({ address }) => {
@@ -50,7 +47,6 @@ const actions = {
     }
     return { ms: performance.now() - began, found }
   },
-  state: () => ({ contacts: dht.routingTable.size, ...figures(node) })
 }
 
 // A lookup that finds nothing still gets a response.

@@ -5,7 +5,7 @@ import { randomFillSync } from 'node:crypto'
 import { gossipsub } from '@libp2p/gossipsub'
 import { multiaddr } from '@multiformats/multiaddr'
 
-import { figures, obey, started } from './node.mjs'
+import { obey, started } from './node.mjs'
 
 const TOPIC = 'bench'
 const MESSAGE_BYTES = 200
@@ -40,7 +40,7 @@ const actions = {
     for (const address of to) await node.dial(multiaddr(address))
     return node.getPeers().length
   },
-  state: () => ({ mesh: pubsub.getMeshPeers(TOPIC).length, got: got.length, ...figures(node) }),
+  state: () => ({ mesh: pubsub.getMeshPeers(TOPIC).length, got: got.length, links: node.getPeers().length }),
   publish: ({ plan }) => {
     publish(plan)
     return null

@@ -21,11 +21,6 @@ export const started = services => createLibp2p({
   services: { identify: identify(), ...services }
 })
 
-export const figures = node => {
-  const { user, system } = process.cpuUsage()
-  return { links: node.getPeers().length, cpu: (user + system) / 1e6, mb: process.memoryUsage().rss / 1e6 }
-}
-
 export const obey = async (node, actions) => {
   say({ address: String(node.getMultiaddrs()[0]) })
   for await (const line of createInterface({ input: process.stdin })) {
