@@ -21,6 +21,7 @@ from node.chain.execution.index import SIZE
 from node.chain.execution.receipts import header_fields
 from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.voting.token_holders import GIVEN, accounts_in
+from node.runtime.heap import release_free_pages
 from node.store.chainrows import LmdbRows, bundle
 
 SLICE_S: Final = 0.02
@@ -142,6 +143,7 @@ class ChainPruner:
         if self._rows.end_successor():
             self._rows.commit([(SIZE, self._rows.size().to_bytes(8, "big"))])
             self._left = None
+            release_free_pages()  # the copy's buffers would otherwise stay resident, and grow with the database
         else:
             self._left = iter(())
             self._pause_s = READERS_S

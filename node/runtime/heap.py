@@ -19,3 +19,9 @@ def release_large_blocks() -> None:
     if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
         mallopt(_M_MMAP_THRESHOLD, LARGE_BYTES)
         mallopt(_M_TRIM_THRESHOLD, 2 * LARGE_BYTES)
+
+
+def release_free_pages() -> None:
+    """Return the free pages inside the heap to the kernel. glibc itself returns only those at its end."""
+    if (malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None)) is not None:
+        malloc_trim(0)
