@@ -42,7 +42,7 @@ class Followers:
         self.nonces, self.published = Counter(), Counter()
 
     async def call(self, method, *params):
-        async with httpx.AsyncClient(trust_env=False, timeout=PATIENCE_S) as client:
+        async with httpx.AsyncClient(trust_env=False, timeout=PATIENCE_S, verify=False) as client:  # noqa: S501 - no TLS
             request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
             reply = (await client.post(f"http://{self.net.nodes[0].home.config().rpc}", json=request)).json()
         assert "error" not in reply, reply
@@ -125,6 +125,7 @@ async def test_peer_gossips_and_uses_the_dht(language):
     await converse(language)
 
 
+@pytest.mark.timeout(3 * 3600)
 async def test_programs_follow_a_devnet_for_an_hour():
     dice = Random(1)
     with tempfile.TemporaryDirectory(prefix="df-") as folder, ExitStack() as stack:
