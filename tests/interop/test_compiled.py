@@ -42,7 +42,7 @@ class Followers:
         self.nonces, self.published = Counter(), Counter()
 
     async def call(self, method, *params):
-        async with httpx.AsyncClient(trust_env=False, timeout=PATIENCE_S, verify=False) as client:  # noqa: S501 - no TLS
+        async with httpx.AsyncClient(trust_env=False, timeout=PATIENCE_S, verify=False) as client:  # loads no CA file
             request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
             reply = (await client.post(f"http://{self.net.nodes[0].home.config().rpc}", json=request)).json()
         assert "error" not in reply, reply
