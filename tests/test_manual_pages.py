@@ -17,7 +17,7 @@ from tests.system.manual import PAGES, ROOT, VARIES, Command, commands, matches,
 TRON_ADDRESS: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
 EXAMPLES: Final = {
     **dict.fromkeys(["USDT", "SIGNER_1", "SIGNER_2", "SIGNER_3", "COMPLIANCE", "ADDRESS", "ROUTER"], TRON_ADDRESS),
-    "KYC_ROUTER": TRON_ADDRESS,
+    **dict.fromkeys(["KYC_ROUTER", "STOLEN", "NEW"], TRON_ADDRESS),
     **dict.fromkeys(["TRON_NODE_1", "TRON_NODE_2"], "https://tron.example.org"),
     **dict.fromkeys(["ACCOUNT_1", "ACCOUNT_2", "ACCOUNT_3"], "0x" + "ab" * 20),
     **dict.fromkeys(["HOST", "PORT", "FINGERPRINT", "RDP", "DEVICE_HOME", "HOST_KEY", "password"], "example"),
