@@ -51,7 +51,6 @@ async def join_network(js: JsNode, first: DevNode, all_of: list[DevNode]) -> Non
     await js.request("dial", address=(await status(first))["addresses"][0])
     for one in all_of:
         await js.wait_for_event("identify", lambda event, one=one: event["peer"] == one.node.hex())  # type: ignore[misc]
-        await until(one, lambda status: js.id.hex() in status["peers"])
     while await js.request("contacts") < len(all_of):
         await trio.sleep(0.1)
 
@@ -73,7 +72,7 @@ async def test_js_nodes_gossip_and_store_values_through_daemons(net: Devnet) -> 
             await trio.sleep(0.1)
         await one.request("publish", topic=DIRECTORY, data=signed)
         for daemon in net.nodes:
-            await until(daemon, lambda status: status["directory"] == 3)
+            await until(daemon, lambda status: status["directory"] == 3 and one.id.hex() in status["peers"])
         heard = await other.wait_for_event("message", lambda event: event["data"] == signed)
         assert (heard["type"], heard["from"]) == ("signed", one.id.hex())
 

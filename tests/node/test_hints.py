@@ -70,6 +70,7 @@ PLAIN_VALUES: Final = {
     "addresses and codes without special characters": {
         *("_tron(account)", "left['router']", "one['address']", "pool['code']", "results['next']", "onion: address"),
         *(
+            "removed_keys: ' '.join(map(format_address, signers))",
             "guest_text: text",
             "invite: link",
             "overview: key",
@@ -80,7 +81,7 @@ PLAIN_VALUES: Final = {
             "network: row['node'][:ID_DIGITS]",
         ),
     },
-    "quoted where it is built": {"payout_kyc: command", "key_stakes: options", "treasury: sign"},
+    "quoted where it is built": {"payout_kyc: command", "key_stakes: options", "treasury: sign", "signing: arguments"},
     "package names": {"install_command(packages(missing))", "install_command('tpm2-tools')", "languages: command"},
     "account names, which have no special characters": {"accounts: name", "accounts: account"},
 }

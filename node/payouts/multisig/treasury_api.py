@@ -166,7 +166,7 @@ class TreasuryApi:
         """Sign a change of the treasury's signers, unless any check fails or cannot be made."""
         terms, raw = await self._terms(request.args), bytes.fromhex(request.args["raw"])
         if self._change_of_signers(read(raw).operation) is None:
-            raise UsageError("this is not a change of the treasury's signers: sign it with `lucid-node wallet sign`")
+            raise UsageError("this is no change of the treasury's signers: sign it with `lucid-node wallet sign FILE`")
         if terms["keys"] is None:
             raise UnavailableError(f"nothing was signed, because {terms['unchecked']}")
         tron, _ = require_tron(self._tron, self._outbox)
