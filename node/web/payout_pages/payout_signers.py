@@ -21,15 +21,7 @@ from node.payouts.calls import (
     TreasurySignersArguments,
 )
 from node.payouts.multisig.signer_advice import advise, signer_rows
-from node.payouts.multisig.transaction_files import (
-    check_signable,
-    encode_transaction,
-    known_payouts,
-    parse_transaction,
-    review_transaction,
-)
 from node.tron.transactions import SignedTransaction, UpdatePermissions, read
-from node.wallet.describe_transaction import describe_transaction
 from node.web.accounts import Scope
 from node.web.auth import PAYS, Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -59,6 +51,8 @@ async def show_signers(request: Request, ask: DaemonClientDep) -> Response:
 
 
 def _read_change(home: Home, text: str) -> SignedTransaction:
+    from node.payouts.multisig.transaction_files import known_payouts, parse_transaction  # slow to import
+
     with about_field("change"):
         signed = parse_transaction("the text", text.encode()).signed
     operation, payouts = read(signed.raw).operation, known_payouts(home)
@@ -68,6 +62,9 @@ def _read_change(home: Home, text: str) -> SignedTransaction:
 
 
 def _review_values(home: Home, signed: SignedTransaction) -> dict[str, Any]:
+    from node.payouts.multisig.transaction_files import check_signable, encode_transaction, review_transaction
+    from node.wallet.describe_transaction import describe_transaction
+
     warnings = list[str]()
     check_signable(home, signed.raw, warnings.append)
     review = review_transaction(home, signed, is_emergency=True)

@@ -70,7 +70,8 @@ class Node:
         return [event.frame for event in self.of(Received) if event.channel is channel]  # type: ignore[union-attr]
 
     async def sees(self, event: Event) -> None:
-        await until(lambda: event in self.events, f"{event!r:.200} among {self.events!r:.2000}")
+        # Events are tuples, so those of two types can be equal.
+        await until(lambda: event in self.of(type(event)), f"{event!r:.200} among {self.events!r:.2000}")
 
     async def hears(self, frame: bytes, channel: Channel = Channel.LOGS) -> Received:
         """Wait for a frame and return its event."""
