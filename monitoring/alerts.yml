@@ -470,3 +470,12 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: the treasury's signers differ from the vote"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
+      - alert: SignerReplaced
+        expr: max without (code) (lucid_finding{code=~"signers[.]replaced"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: a signer was replaced without a vote"
+          description: "run `lucid-node doctor` on the node's machine for details and a fix"
