@@ -5,7 +5,7 @@ Their decoders share the size and count checks here, each of which raises Malfor
 Source: libp2p/specs, pubsub/README.md, gossipsub-v1.1.md, gossipsub-v1.2.md, kad-dht/README.md ("RPC messages").
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -86,10 +86,3 @@ def check_size(what: str, value: bytes, most: int) -> bytes:
     if len(value) > most:
         raise MalformedError(f"{what} of {len(value)} bytes exceeds the limit of {most}")
     return value
-
-
-def check_count(what: str, items: Sequence[Any], most: int) -> Sequence[Any]:
-    """Return `items` if there are at most `most`. `what` names them in the error."""
-    if len(items) > most:  # checked before any item is decoded
-        raise MalformedError(f"{len(items)} {what} exceed the limit of {most}")
-    return items
