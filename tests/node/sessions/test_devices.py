@@ -82,6 +82,11 @@ def logged(home, action):
     return [entry["details"] for entry in LogFiles(home.admin_log).newest_first() if entry["action"] == action]
 
 
+def rescued_files(daemon):
+    """Return the files whose rescue is complete. A file has its name a moment earlier, while its folder is synced."""
+    return {key[2] for key, _ in daemon.opened.store.peek_rows(CATALOG, ("rescued",), None, 100)}
+
+
 async def test_device_keeps_its_replica_for_a_late_hold_until_the_release(tmp_path, monkeypatch):
     monkeypatch.setattr("node.sessions.deletions.worker.POLL_S", 0.5)
     nodes = PairedNodes(tmp_path)
@@ -116,7 +121,7 @@ async def test_device_keeps_its_replica_for_a_late_hold_until_the_release(tmp_pa
                 await shown(laptop, session, hold_state="late")
                 await until(lambda: "came after its device had deleted" in failure(laptop, LATE_HOLD))
                 await until(lambda: "this device keeps its copy" in failure(desk, LATE_HOLD))
-                await until(lambda: all(map(desk.opened.chunks.has, files)))
+                await until(lambda: {*files} <= rescued_files(desk) and has_recording(desk.opened.store.peek, session))
                 kept = await load_one(desk.opened.store, session)
                 assert verify(kept.evidence(lambda chunk: memoryview(desk.opened.chunks.read(chunk.file)))).valid
                 assert derives_keys_of(desk.opened.secrets, kept)
@@ -125,8 +130,8 @@ async def test_device_keeps_its_replica_for_a_late_hold_until_the_release(tmp_pa
                 await until(lambda: not any(map(server.replicas.has, roots)))
                 assert not any(map(server.opened.chunks.has, files))
 
-                rescued = [key[2] for key, _ in desk.opened.store.peek_rows(CATALOG, ("rescued",), None, 100)]
-                assert {*files} < {*rescued}, "the metadata archive is among them"
+                rescued = rescued_files(desk)
+                assert {*files} < rescued, "the metadata archive is among them"
                 await call(desk, "release", session=session.hex())
                 await until(lambda: not any(map(desk.opened.chunks.has, rescued)))
                 await until(lambda: not failure(desk, LATE_HOLD) and not failure(laptop, LATE_HOLD))
