@@ -3,19 +3,21 @@
     reader: socket → decrypt → yamux.receive → listeners, in one step        writer: yamux.take → encrypt → socket
 
 No caller writes to the socket, so a cancelled one never leaves a partial message. Data queued in one step is sent as
-one Noise message. While the writer is idle, the swarm's flusher sends that message if the kernel accepts it at once,
-and leaves the rest to the writer. Only one of the two holds encrypted data at a time, which keeps the messages in
-order. A write that stalls for `dead_after_ms` closes the connection.
+one Noise message. On a real socket, the swarm's pump (direct) reads for the reader. While the writer is idle, the pump
+also sends that message if the kernel accepts it at once, and leaves the rest to the writer. Only one of the two holds
+encrypted data at a time, which keeps the messages in order. A write that stalls for `dead_after_ms` closes the
+connection.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.libp2p.direct import DirectSocket, Flusher
+from node.libp2p.direct import DirectSocket, SocketPump
 from node.libp2p.multistream import NegotiationInitiator, NegotiationResponder, UnsupportedProtocolError, proposal
 from node.libp2p.yamux import Allowance, Yamux, YamuxStream
 from node.net.limits import SwarmLimits
@@ -28,6 +30,8 @@ MUXER: Final = "/yamux/1.0.0"
 READ_BYTES: Final = 64 * 1024
 PLAIN_BYTES_MAX: Final = 65_535 - 16
 """The maximum plaintext per Noise message: the 16-bit length limit minus the authentication tag."""
+_READ_ERRORS: Final = (MalformedError, trio.BrokenResourceError, trio.ClosedResourceError)
+_CLOSED_BY_PEER: Final = "the peer closed the connection"
 
 
 class NoiseStream:
@@ -36,45 +40,40 @@ class NoiseStream:
     def __init__(self, stream: trio.abc.Stream, secured: "NoiseSession") -> None:
         self._stream = stream
         self.direct = DirectSocket(stream) if isinstance(stream, trio.SocketStream) else None
-        self._receive_some = (self.direct or stream).receive_some
         self._seal = secured.seal
         self._unseal = secured.unseal
-        self._held = bytearray(secured.early)
+        self._held = secured.early
         self.peer = secured.peer
         self.received = self.sent = 0
 
-    def _decrypt_buffered(self) -> bytes:
-        held = self._held
+    def decrypt(self, data: bytes) -> bytes:
+        """Add received bytes, and return the content of the messages that are now complete. Raises MalformedError."""
+        self.received += len(data)
+        held = self._held + data
         at = 0
         plain = []
-        with memoryview(held) as view:
-            while len(held) - at >= 2:
-                end = at + 2 + (held[at] << 8 | held[at + 1])
-                if len(held) < end:
-                    break
-                plain.append(self._unseal(bytes(view[at + 2 : end])))
-                at = end
-        if at:
-            del held[:at]
-        return plain[0] if len(plain) == 1 else b"".join(plain)
+        while len(held) - at >= 2:
+            end = at + 2 + (held[at] << 8 | held[at + 1])
+            if len(held) < end:
+                break
+            plain.append(self._unseal(held[at + 2 : end]))
+            at = end
+        self._held = held[at:]
+        return b"".join(plain)
 
     async def receive(self) -> bytes:
         """Return decrypted data, or b"" at end of stream. Raises MalformedError or the underlying stream's errors."""
-        while not (plain := self._decrypt_buffered()):
-            data = await self._receive_some(READ_BYTES)
-            if not data:
-                return b""
-            self.received += len(data)
-            self._held += data
+        plain = self.decrypt(b"")
+        while not plain and (data := await self._stream.receive_some(READ_BYTES)):
+            plain = self.decrypt(bytes(data))
         return plain
 
     def encrypt(self, plain: bytes) -> bytes:
         """Return data as Noise messages, and count them as sent. They must be sent before any later ones."""
-        parts = []
-        for at in range(0, len(plain), PLAIN_BYTES_MAX):
+        data = b""
+        for at in range(0, len(plain), PLAIN_BYTES_MAX):  # a connection takes one message's worth at a time
             message = self._seal(plain[at : at + PLAIN_BYTES_MAX])
-            parts += [len(message).to_bytes(2, "big"), message]
-        data = b"".join(parts)
+            data += len(message).to_bytes(2, "big") + message
         self.sent += len(data)
         return data
 
@@ -120,6 +119,10 @@ async def _some(stream: NoiseStream) -> bytes:
     return data
 
 
+def _describe(error: Exception) -> str:
+    return f"the peer sent invalid data: {error}" if isinstance(error, MalformedError) else "the connection broke"
+
+
 class Connection:
     """A connection whose handshake has completed."""
 
@@ -133,7 +136,7 @@ class Connection:
         allowance: Allowance,
         *,
         dialled: bool,
-        flusher: Flusher | None = None,
+        pump: SocketPump | None = None,
     ) -> None:
         self.peer: NodeId = stream.peer
         self.dialled = dialled
@@ -147,7 +150,7 @@ class Connection:
         self._ended = ended
         self._scope = trio.CancelScope()
         self._wakened = trio.Event()
-        self._flusher = flusher if stream.direct else None
+        self._pump = pump if stream.direct else None
         self._is_writer_idle = False
         self._unsent = b""
         self._pinged = self.heard
@@ -172,8 +175,8 @@ class Connection:
         return self._stream.received, self._stream.sent
 
     def _wake(self) -> None:
-        if self._is_writer_idle and self._flusher is not None:
-            self._flusher.schedule(self._flush)
+        if self._is_writer_idle and self._pump is not None:
+            self._pump.schedule(self._flush)
         else:
             self._wakened.set()
 
@@ -209,23 +212,36 @@ class Connection:
             self._ended(self)
 
     async def _read(self, both: trio.CancelScope) -> None:
-        mux = self.mux
         try:
-            mux.receive(self._early)
-            while not self.closed and not mux.gone_away:
-                data = await self._stream.receive()
-                if not data:
-                    break
-                self.heard = trio.current_time()
-                if not self.closed:
-                    mux.receive(data)
-            reason = "the peer closed the connection"
-        except MalformedError as error:
-            reason = f"the peer sent invalid data: {error}"
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
-            reason = "the connection broke"
-        self.reason = self.reason or reason
+            self.mux.receive(self._early)
+            self._take(self._stream.decrypt(b""))
+            if self._pump is not None and (direct := self._stream.direct) is not None:
+                with self._pump.watching(direct, partial(self._read_at_once, direct)):
+                    await trio.sleep_forever()  # until the connection is closed
+            while not self.closed and (plain := await self._stream.receive()):
+                self._take(plain)
+            self.reason = self.reason or _CLOSED_BY_PEER
+        except _READ_ERRORS as error:
+            self.reason = self.reason or _describe(error)
         both.cancel()
+
+    def _read_at_once(self, direct: DirectSocket) -> int:
+        data = None
+        try:
+            if not self.closed and (data := direct.receive_at_once(READ_BYTES)):
+                self._take(self._stream.decrypt(data))
+            elif data is not None:
+                self.close(_CLOSED_BY_PEER)
+        except _READ_ERRORS as error:
+            self.close(_describe(error))
+        return len(data or b"")
+
+    def _take(self, plain: bytes) -> None:
+        if plain:  # part of a message is no sign of life
+            self.heard = trio.current_time()
+            self.mux.receive(plain)
+        if self.mux.gone_away:
+            self.close(_CLOSED_BY_PEER)
 
     async def _write(self, both: trio.CancelScope) -> None:
         mux = self.mux

@@ -17,11 +17,14 @@ All input is untrusted, and anything invalid raises MalformedError.
 Source: noiseprotocol.org, revision 34 §5, §7.5; libp2p/specs noise/README.md ("The Libp2p Handshake Payload").
 """
 
+import struct
 from collections.abc import Callable
+from itertools import count
 from typing import Final, cast
 
 from blake3 import blake3
 from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from google.protobuf.message import DecodeError
 from noise.connection import Keypair, NoiseConnection
 from noise.exceptions import NoiseValueError
@@ -36,6 +39,8 @@ NAME: Final = b"Noise_XX_25519_ChaChaPoly_SHA256"
 _SIGNED_PREFIX: Final = b"noise-libp2p-static-key:"
 _KEY_HEAD: Final = public_key_pb(NodeId(b""))
 _PROOF: Final = message_classes("lucid.noise", {"Proof": "1 bytes key, 2 bytes signature, 100 bytes network"})("Proof")
+_NONCE: Final = struct.Struct("<4xQ")
+"""A message's number in its direction. Source: The Noise Protocol Framework, revision 34, section 12.3."""
 
 Cipher = Callable[[bytes], bytes]
 
@@ -83,17 +88,22 @@ class Handshake:
 
         Encryption takes at most 65,519 bytes, and decryption raises MalformedError.
         """
+        # The package wraps each message in three more calls, which cost as much as the cipher.
         protocol = self._state.noise_protocol
-        encrypt = protocol.cipher_state_encrypt.encrypt_with_ad
-        decrypt = protocol.cipher_state_decrypt.decrypt_with_ad
+        encrypt = ChaCha20Poly1305(protocol.cipher_state_encrypt.k).encrypt
+        decrypt = ChaCha20Poly1305(protocol.cipher_state_decrypt.k).decrypt
+        sent, received = count(), 0
 
         def unseal(message: bytes) -> bytes:
+            nonlocal received
             try:
-                return cast("bytes", decrypt(None, message))
+                plain = decrypt(_NONCE.pack(received), message, None)
             except InvalidTag:
                 raise MalformedError("a Noise message was tampered with") from None
+            received += 1
+            return plain
 
-        return lambda plain: cast("bytes", encrypt(None, plain)), unseal
+        return lambda plain: encrypt(_NONCE.pack(next(sent)), plain, None), unseal
 
     def _next_is_first(self) -> bool:
         first = self._is_first

@@ -38,7 +38,7 @@ from node.libp2p.channels import (
 )
 from node.libp2p.connection import Connection, NoiseStream, agree_on_yamux
 from node.libp2p.dialling import Backoff, Dialler, PendingDial
-from node.libp2p.direct import Flusher
+from node.libp2p.direct import SocketPump
 from node.libp2p.framing import prefix_length
 from node.libp2p.identify import identify
 from node.libp2p.multistream import NegotiationResponder
@@ -151,7 +151,7 @@ class Libp2pSwarm:
         self._proving: dict[trio.CancelScope, None] = {}
         self._numbers = 0
         self._host_events = HostEventQueue()
-        self._flusher = Flusher()
+        self._pump = SocketPump()
         self._board = Switchboard(limits, self._host_events.deliver, self._number)
         self._nursery: trio.Nursery | None = None
         self._identified = b""
@@ -162,7 +162,7 @@ class Libp2pSwarm:
         """Listen for peers and pass network events to `deliver` until cancelled, then close all connections."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._host_events.run, deliver)
-            nursery.start_soon(self._flusher.run)
+            await nursery.start(self._pump.run)
             self._nursery = nursery
             try:
                 addresses = await nursery.start(self._transport.listen, self._accept)
@@ -348,8 +348,8 @@ class Libp2pSwarm:
         try:
             with scope:
                 proven = await self._prove(stream)
-        except (PeerUnreachableError, PeerRejectedError):
-            pass
+        except (PeerUnreachableError, PeerRejectedError) as error:
+            self.history.refused(str(error))
         finally:
             self._proving.pop(scope, None)
             if proven is None:
@@ -386,7 +386,7 @@ class Libp2pSwarm:
             self._on_closed,
             self._allowance,
             dialled=dialled,
-            flusher=self._flusher,
+            pump=self._pump,
         )
         if not self._links:
             self._backoff.end_rests()

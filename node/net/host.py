@@ -194,17 +194,18 @@ class Host:
 
     def _apply(self, actions: Sequence[Action]) -> None:
         self.steps += 1
+        if not actions and not self._queue:  # such as a second copy of a gossip message
+            return
         # One step can finalise months of blocks, which says nothing about the disk.
         self._largest_step = max(len(actions), self._largest_step if self._queue else 0)
         for action in actions:
-            match action:
-                case SetTimer(key, at):
-                    self._set_timer(key, at)
-                case CancelTimer(key):
-                    self._armed.pop(key, None)
-                case _:
-                    self._unsaved += type(action) is Persist
-                    self._queue.append(action)
+            if type(action) is SetTimer:
+                self._set_timer(action.key, action.at)
+            elif type(action) is CancelTimer:
+                self._armed.pop(action.key, None)
+            else:
+                self._unsaved += type(action) is Persist
+                self._queue.append(action)
         if self._busy:
             if len(self._queue) > WAITING_MAX + self._largest_step:
                 raise WriteBacklogError(

@@ -53,6 +53,8 @@ class LinkHistory:
         self.failed_dials = 0
         self.on_change: Callable[[NodeId, LinkFailure], None] = lambda _peer, _failure: None
         """Called when a connection ends, and when a dial fails for a new reason."""
+        self.on_refusal: Callable[[str], None] = lambda _reason: None
+        """Called with the reason when an inbound handshake fails, which is before the peer is known."""
 
     def connected(self, peer: NodeId) -> None:
         """End a peer's absence."""
@@ -73,6 +75,10 @@ class LinkHistory:
         self._keep(peer, LinkFailure(now, reason, address, before.dials + 1, reported))
         if is_new:
             self.on_change(peer, self.failures[peer])
+
+    def refused(self, reason: str) -> None:
+        """Report a failed inbound handshake."""
+        self.on_refusal(reason[:_REASON_CHARACTERS])
 
     def _keep(self, peer: NodeId, failure: LinkFailure) -> None:
         self.failures.pop(peer, None)

@@ -68,6 +68,8 @@ class StaggeredSender:
 
     def due(self) -> Millis | None:
         """Return when the next transfer to a peer times out, or None if nothing is being sent."""
+        if not self._queues:  # as after almost every frame
+            return None
         return min((until for queue in self._queues.values() for until in queue.sending.values()), default=None)
 
     def late(self, now: Millis) -> list[Turn]:

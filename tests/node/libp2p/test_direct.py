@@ -2,15 +2,16 @@
 
 import socket
 import struct
+from contextlib import ExitStack
+from functools import partial
 from random import Random
 
 import pytest
 import trio
-import trio.testing
 
 from consensus.ids import NodeId
 from node.libp2p.connection import Connection, NoiseStream
-from node.libp2p.direct import DirectSocket, Flusher
+from node.libp2p.direct import PASSES, PASSES_BYTES, DirectSocket, SocketPump
 from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance
 from node.net.limits import SwarmLimits
@@ -48,7 +49,7 @@ async def pair():
 
 @pytest.mark.parametrize("seed", range(5))
 async def test_data_keeps_its_order_when_the_kernel_takes_only_part(seed, pair, nursery):
-    dice, flusher, collector, sessions = Random(seed), Flusher(), Collector(), {}
+    dice, pump, collector, sessions = Random(seed), SocketPump(), Collector(), {}
     pair[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
 
     async def answer():
@@ -66,11 +67,12 @@ async def test_data_keeps_its_order_when_the_kernel_takes_only_part(seed, pair, 
             lambda _: None,
             Allowance(),
             dialled=not side,
-            flusher=flusher,
+            pump=pump,
         )
         for side in (0, 1)
     )
-    for task in (flusher.run, sender.run, receiver.run):
+    await nursery.start(pump.run)
+    for task in (sender.run, receiver.run):
         nursery.start_soon(task)
     stream, written = sender.mux.open(b"", Collector()), bytearray()
     for _ in range(200):
@@ -83,18 +85,37 @@ async def test_data_keeps_its_order_when_the_kernel_takes_only_part(seed, pair, 
     nursery.cancel_scope.cancel()
 
 
-async def test_waiting_data_is_read_only_after_other_tasks_have_run(pair):
-    await pair[1].send_all(b"data")
-    with trio.testing.assert_checkpoints():
-        assert await DirectSocket(pair[0]).receive_some(10) == b"data"
+@pytest.mark.parametrize(("count", "passes"), [(1, PASSES), (PASSES_BYTES, 1)])
+async def test_flooded_socket_starves_neither_another_nor_a_task(count, passes, pair, nursery):
+    pump, turns = SocketPump(), []
+
+    def read(side):
+        turns.append(side)
+        return count
+
+    await nursery.start(pump.run)
+    for stream in pair:
+        await stream.send_all(bytes(100))
+    with ExitStack() as stack:
+        for side, direct in enumerate(map(DirectSocket, pair)):
+            stack.enter_context(pump.watching(direct, partial(read, side)))
+        while len(turns) < 20:  # neither is ever read empty
+            before = len(turns)
+            await trio.lowlevel.checkpoint()
+            assert len(turns) - before <= 2 * len(pair) * passes, "trio runs the tasks of a round in either order"
+    assert all({*turns[at : at + 2]} == {0, 1} for at in range(0, 20, 2))
 
 
-async def test_closed_socket_is_neither_read_nor_written(pair):
-    direct = DirectSocket(pair[0])
+async def test_closed_socket_is_neither_read_nor_written(pair, nursery):
+    direct, pump = DirectSocket(pair[0]), SocketPump()
+    await nursery.start(pump.run)
+    assert direct.receive_at_once(10) is None
     await pair[0].aclose()
     assert direct.send_at_once(b"data") == b"data"
-    with pytest.raises(trio.ClosedResourceError):
-        await direct.receive_some(10)
+    with pytest.raises(trio.BrokenResourceError):
+        direct.receive_at_once(10)
+    with pytest.raises(trio.ClosedResourceError), pump.watching(direct, int):
+        pass
 
 
 async def test_reset_by_the_peer_is_a_broken_stream(pair):
@@ -103,4 +124,4 @@ async def test_reset_by_the_peer_is_a_broken_stream(pair):
     pair[1].setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     await pair[1].aclose()
     with pytest.raises(trio.BrokenResourceError):
-        await direct.receive_some(10)
+        direct.receive_at_once(10)
