@@ -6,8 +6,9 @@ honest links stall too. Each kept promise cancels one offence. Up to `asks_max` 
 since the first response may be lost.
 
 IHAVE goes to peers outside the mesh. If there are fewer than `lazy` of them, mesh peers receive it too. In a network of
-ten nodes all peers are in the mesh, and a frame dropped by a full send queue would otherwise never be recovered. No
-peer is told of a message that it has sent us, which leaves little to tell the mesh.
+ten nodes all peers are in the mesh, and a frame dropped by a full send queue would otherwise never be recovered. Mesh
+peers are told of a message only once, unless there are no others, or a request or a penalty of ours is a sign of
+losses. No peer is told of a message that it has sent us.
 
 Source: gossipsub-v1.0.md, "Gossip emission"; gossipsub-v1.1.md, "Adaptive Gossip Dissemination", "Spam Protection
 Measures".
@@ -184,7 +185,9 @@ class LazyPush:
         limits = self._limits
         threshold = self._thresholds.gossip
         out: list[Action] = []
-        for topic, ids in self._cache.ids_to_advertise().items():
+        has_losses = self.waiting or bool(self._scores.tainted)
+        fresh = self._cache.ids_of_last(1)
+        for topic, ids in self._cache.ids_of_last(limits.history_advertised).items():
             mesh = meshes.of.get(topic, {})
             members = meshes.members.get(topic, {})
             able = [peer for peer in members if peer not in mesh and self._scores.ok(now, peer, threshold)]
@@ -192,9 +195,10 @@ class LazyPush:
             if len(chosen) < limits.lazy:
                 chosen.extend(meshes.pick(list(mesh), limits.lazy - len(chosen)))
             newest = ids[: limits.advertised_max]
+            for_mesh = newest[: len(fresh.get(topic, ()))] if able and not has_losses else newest
             frames: dict[tuple[bytes, ...], list[bytes]] = {}
             for peer in chosen:
-                missed = self._cache.possibly_missed(peer, newest)
+                missed = self._cache.possibly_missed(peer, for_mesh if peer in mesh else newest)
                 if not any(self.wants(peer, message_id) for message_id in missed):
                     continue
                 if missed not in frames:

@@ -92,9 +92,9 @@ class Cache:
         """Return the IDs of those cached messages that a peer has neither written nor sent to us."""
         return tuple([message_id for message_id in ids if peer not in self._holders[message_id]])
 
-    def ids_to_advertise(self) -> dict[str, list[bytes]]:
-        """Return the IDs to advertise in this heartbeat, by topic, newest first."""
-        oldest = self._beat - self._limits.history_advertised
+    def ids_of_last(self, beats: int) -> dict[str, list[bytes]]:
+        """Return the IDs that were added in the last heartbeats, by topic, newest first."""
+        oldest = self._beat - beats
         topics: dict[str, list[bytes]] = {}
         for beat, message_id in reversed(self._order):
             if beat <= oldest:

@@ -404,6 +404,16 @@ def test_without_other_peers_ihave_goes_to_the_mesh_peers_that_may_lack_a_messag
         assert told == {rig.peers[1]: (first.id,), rig.peers[2]: both, rig.peers[3]: both}
 
 
+def test_mesh_peers_that_make_up_the_number_are_told_once() -> None:
+    rig = Rig(GossipLimits().degree + 2)
+    rig.beat()
+    mesh = rig.gossip.mesh(TOPIC)
+    rig.get(mesh[0], Rpc(publish=(message(b"data"),)))
+    first, *later = ({peer for peer, rpc in frames(rig.beat()) if rpc.ihave} for _ in range(3))
+    assert first & {*mesh}
+    assert later == [first - {*mesh}] * 2 == [{*rig.peers} - {*mesh}] * 2
+
+
 def test_ihave_triggers_iwant_for_missing_ids_and_iwant_is_served() -> None:
     rig = Rig(8)
     came, missed = message(b"here"), message(b"missed", 2)
@@ -721,6 +731,17 @@ def test_restarted_peer_may_graft_each_topic_once_within_its_backoff() -> None:
     for is_penalised in (False, True):
         rig.get(peer, Rpc(graft=(TOPIC,)))
         assert (peer in rig.gossip._scores.tainted, peer in rig.gossip.mesh(TOPIC)) == (is_penalised, False)
+
+
+def test_only_the_newest_of_a_long_burst_are_advertised() -> None:
+    rig, most = Rig(8), GossipLimits().advertised_max
+    authors = AuthorLimits().messages_burst
+    rig.beat()
+    came = [message(b"", 1 + number % authors, AUTHOR + number // authors) for number in range(most + 50)]
+    for first in range(0, len(came), 50):
+        rig.get(rig.peers[0], Rpc(publish=tuple(came[first : first + 50])))
+    told = [ihave for peer, rpc in frames(rig.beat()) if peer == rig.peers[1] for ihave in rpc.ihave]
+    assert {each for ihave in told for each in ihave.ids} == {each.id for each in came[-most:]}
 
 
 def test_control_frames_fit_the_limit_of_rust_libp2p() -> None:
