@@ -23,6 +23,7 @@ from node.network_spec import inspection_calls as calls
 from node.overlay.kademlia.lookup import ANSWERED, FAILED
 from node.overlay.kademlia.queries import Declined, FindNode, NodesFound
 from node.overlay.machine import PeerUp
+from node.overlay.wire import format_peer_id
 from node.text.console import format_time
 from node.upkeep.supervisor import SupervisedTasks
 
@@ -62,6 +63,7 @@ class InspectionFeature:
         context.control.register(calls.BLOCKS, self._blocks)
         context.host.on_fact(PeerUp, lambda up: self._log_peer("peer.up", up.peer, dialled=up.dialled))
         context.swarm.history.on_change = self._log_failure
+        context.swarm.history.on_refusal = lambda reason: context.log.debug("peer.refused", reason=reason)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start following the chain, if there is one."""
@@ -135,6 +137,7 @@ class InspectionFeature:
                     name=names.get(node.hex(), ""),
                     addresses=_readable(context.book.locate(node)),
                     release=releases.get(node),
+                    peer_id=format_peer_id(node),
                     stranger=not (node in members or context.peer.is_member(node)),
                     always_on=node in self._always_on(),
                     state="banned" if node in bans else _state(link, failure),

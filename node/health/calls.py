@@ -152,7 +152,7 @@ class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     bytes_in: Annotated[int, "Bytes received on open connections."]
     bytes_out: Annotated[int, "Bytes sent on open connections."]
     traffic: NotRequired[TrafficStatus]
-    contacts: Annotated[int, "Contacts in the DHT routing table."]
+    contacts: Annotated[int, "Contacts in the DHT routing table, which may include strangers."]
     mesh: Annotated[int, "Peers in the gossip mesh of the peer directory."]
     directory: Annotated[int, "Nodes in the peer directory."]
     unlisted: NotRequired[Annotated[bool, "Whether this node's own entry there is missing or has expired."]]

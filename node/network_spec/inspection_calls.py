@@ -46,6 +46,7 @@ class PeerRow(TypedDict):
     name: Annotated[str, "The name that the owner has given to it; empty if it has none."]
     addresses: Annotated[list[str], "In the order in which they are dialled."]
     release: Annotated[str | None, "As the peer claims. It ends in `…` if it may be cut short."]
+    peer_id: NotRequired[Annotated[str, "The same ID in libp2p's notation."]]
     stranger: NotRequired[Annotated[bool, "Whether it is some libp2p program that has not joined the network."]]
     always_on: Annotated[bool, "Whether it is preferred for one copy, because it is always on."]
     state: Annotated[str, "`connected`, `banned`, `unreachable` (a dial failed), `disconnected` or `untried`."]

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from node.overlay.protobufs import MESSAGE, RPC, check_size, parse_protobuf
-from node.text.base58 import encode_base58
+from node.text.base58 import decode_base58, encode_base58
 
 SEQNO_BYTES: Final = 8
 SIGNATURE_BYTES: Final = 64
@@ -115,6 +115,14 @@ def peer_id(node: NodeId) -> bytes:
 def format_peer_id(node: NodeId) -> str:
     """Return a node's peer ID as libp2p writes it: 12D3KooW…"""
     return encode_base58(peer_id(node))
+
+
+def parse_peer_id(text: str) -> NodeId:
+    """Return the node for the result of `format_peer_id`. Raises MalformedError."""
+    try:
+        return node_id(decode_base58(text, _ID_BYTES))
+    except (ValueError, OverflowError):
+        raise MalformedError("it is not the peer ID of an Ed25519 key") from None
 
 
 def node_id(peer: bytes) -> NodeId:
@@ -234,8 +242,10 @@ def _usable_messages(publish: Sequence[bytes], limits: RpcLimits) -> list[Messag
     """Skip the messages that others sign and relay but Lucid cannot check, such as those of an RSA key."""
     messages = []
     for raw in publish:
-        with suppress(MalformedError):
+        try:
             messages.append(decode_message(raw, limits))
+        except MalformedError:
+            continue
     return messages
 
 

@@ -13,3 +13,11 @@ def encode_base58(data: bytes) -> str:
         number, digit = divmod(number, 58)
         text = DIGITS[digit] + text
     return DIGITS[0] * (len(data) - len(data.lstrip(b"\0"))) + text
+
+
+def decode_base58(text: str, length: int) -> bytes:
+    """Decode text into `length` bytes. Raises ValueError for other characters, and OverflowError for too many."""
+    number = 0
+    for letter in text:
+        number = 58 * number + DIGITS.index(letter)
+    return number.to_bytes(length, "big")

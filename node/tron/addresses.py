@@ -12,7 +12,7 @@ from typing import Final
 
 from consensus.ids import Address
 from node.exits import ErrorId, UsageError
-from node.text.base58 import DIGITS, encode_base58
+from node.text.base58 import DIGITS, decode_base58, encode_base58
 from node.text.value_parsers import has_bad_checksum, line
 
 PREFIX: Final = b"\x41"
@@ -43,10 +43,7 @@ def parse(text: str) -> Address:
             f"{shown} is not a TRON address, which is T followed by 33 letters and digits: {_fault(plain)}",
             ErrorId.TRON_ADDRESS_INVALID,
         )
-    number = 0
-    for letter in plain:
-        number = 58 * number + DIGITS.index(letter)
-    data = number.to_bytes(25, "big")  # 34 digits that start with T always fit
+    data = decode_base58(plain, 25)  # 34 digits that start with T always fit
     body = data[:-_CHECK_BYTES]
     check = data[-_CHECK_BYTES:]
     if body[:1] != PREFIX or _check(body) != check:

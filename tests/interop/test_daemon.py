@@ -16,10 +16,11 @@ from node.overlay.feeds.advert import Advert, write_advert
 from node.overlay.feeds.entries import LogEntry, LogName, sign_entry
 from node.overlay.kademlia.values import NamedValue, key_of, write
 from node.overlay.peer import DIRECTORY
+from node.overlay.wire import format_peer_id
 from node.testbed.devnet import Devnet, DevNode, devnet
 from tests.interop.js import JsNode, js_node
 from tests.node.net.swarms import keys_of
-from tests.system.homes import connected
+from tests.system.homes import connected, typed
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
@@ -75,6 +76,10 @@ async def test_js_nodes_gossip_and_store_values_through_daemons(net: Devnet) -> 
             await until(daemon, lambda status: status["directory"] == 3 and one.id.hex() in status["peers"])
         heard = await other.wait_for_event("message", lambda event: event["data"] == signed)
         assert (heard["type"], heard["from"]) == ("signed", one.id.hex())
+
+        listed = await typed(second.home.path, "network", "peers", format_peer_id(other.id))
+        assert [(row["node"], row["stranger"]) for row in listed["peers"]] == [(other.id.hex(), True)]
+        assert other.id.hex() not in (await status(second))["peers"]
 
         value = write(keys, network, NamedValue(one.id, b"name", 1, expiry, b"left here")).hex()
         put = await one.request("put", name=name.hex(), value=value)

@@ -20,7 +20,8 @@ from node.text.console import Console, clock, format_count, format_time, size
 _Title = Callable[[str], str]
 
 _POLL_S: Final = 1.0
-_MEMBER_HELP: Final = f"a member's name, or at least {PREFIX_DIGITS} digits of its ID"
+_MEMBER_HELP: Final = f"a member's name, at least {PREFIX_DIGITS} digits of its ID, or a libp2p peer ID"
+_PEER_ID_START: Final = "12D3KooW"
 _SLOT_COLUMNS: Final = (
     "SLOT",
     "UTC",
@@ -48,7 +49,19 @@ def _table(rows: Sequence[Sequence[str]]) -> list[str]:
     return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
 
 
+def _node_of_peer_id(text: str) -> str:
+    from consensus.encoding import MalformedError
+    from node.overlay.wire import parse_peer_id  # it loads protobuf
+
+    try:
+        return parse_peer_id(text).hex()
+    except MalformedError:
+        raise UsageError(f"{text!r} is not a peer ID: copy all of its 52 letters and digits") from None
+
+
 def _node_id(home: Home, text: str) -> str:
+    if text.startswith(_PEER_ID_START):
+        return _node_of_peer_id(text)
     prefix = id_of_name(PeerNames(home.names), text)
     if len(prefix) == 64:
         return prefix
@@ -66,7 +79,9 @@ def peers(args: argparse.Namespace, home: Home, console: Console) -> int:
         node = _node_id(home, args.member)
         known["peers"] = [row for row in known["peers"] if row["node"] == node]
         if not known["peers"]:
-            raise UsageError(f"{args.member} is not another member: `lucid-node network peers` lists them")
+            raise UsageError(
+                f"{args.member} is neither another member nor connected: `lucid-node network peers` lists them"
+            )
     if args.member is not None or args.verbose:
         for row in known["peers"]:
             console.say(*_table(list(_peer_details(row, known["time"]))), "")
@@ -122,7 +137,7 @@ def _state(row: calls.PeerRow) -> str:
 
 def _remark(row: calls.PeerRow) -> str:
     if row.get("stranger"):
-        return "stranger"
+        return f"stranger {row.get('peer_id', '')}".strip()
     return "always on" if row["always_on"] else ""
 
 
@@ -302,7 +317,8 @@ def add_commands(parser: CommandParser) -> None:
 def _define_peers(parser: CommandParser) -> None:
     parser.describe(
         not_logged(peers),
-        "Shows what the running node knows, without contacting anyone.",
+        "Shows what the running node knows, without contacting anyone. "
+        "A stranger is a libp2p program that is connected but has not joined the network.",
         examples=["lucid-node network peers", "lucid-node network peers Bob"],
     )
     parser.add_argument("member", nargs="?", type=value_parsers.line, metavar="MEMBER", help=_MEMBER_HELP)

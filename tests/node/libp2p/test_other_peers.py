@@ -5,9 +5,13 @@ from random import Random
 import pytest
 import trio
 
+from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Millis, NodeId
 from consensus.signing import verify_as_is
+from node.libp2p.channels import CONTROL_BYTES_MAX
 from node.libp2p.framing import prefix_length
+from node.libp2p.multistream import proposal
+from node.libp2p.secure import NOISE
 from node.libp2p.swarm import Libp2pSwarm
 from node.net.clock import SteadyClock
 from node.net.host import Host
@@ -17,10 +21,10 @@ from node.overlay.kademlia.wire import KadMessage, KadPeer, KadRecord, KadType, 
 from node.overlay.machine import Channel, Drop, PeerUp, Received, Send, TimerFired
 from node.overlay.peer import DIRECTORY, KEEPALIVE, UPKEEP, Peer, PeerDependencies, PeerLimits
 from node.overlay.pubsub.topics import Subscribe
-from node.overlay.wire import peer_id
+from node.overlay.wire import format_peer_id, parse_peer_id, peer_id
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.node.libp2p.attacker import Attacker
-from tests.node.libp2p.yamux_frames import RST, WINDOW, frame
+from tests.node.libp2p.yamux_frames import FIN, RST, WINDOW, frame
 from tests.node.net.swarms import keys_of, until
 
 pytestmark = pytest.mark.component
@@ -110,6 +114,40 @@ async def test_reset_with_an_error_code_ends_only_its_stream(stranger):
     await stranger.send(frame(WINDOW, RST, 1, 0xFFFF_FFFF))
     await stranger.open(3, "/ipfs/ping/1.0.0", b"still there")
     await stranger.receives(b"still there")
+
+
+@pytest.mark.parametrize("extra", [0, 1])
+async def test_gossip_stream_that_the_peer_ends_is_replaced_only_after_a_long_frame(extra, nursery):
+    """rust-libp2p stops reading after a frame above its limit, whereas js-libp2p ends its side and reads on."""
+    addresses = {}
+    _, swarm = await start(nursery, 1, addresses)
+    async with await trio.open_tcp_stream("127.0.0.1", int.from_bytes(addresses[swarm.me][0][-2:])) as stream:
+        peer = await Attacker.reaching(stream, swarm.me, keys_of(2))
+        await peer.receives(DIRECTORY.encode())
+        (gossip,) = (one for one in swarm._links[id_of(2)].connection.mux.streams if one.protocol == Channel.GOSSIP)
+        swarm.post(Send(id_of(2), Channel.GOSSIP, bytes(CONTROL_BYTES_MAX + extra)))
+        await peer.send(frame(WINDOW, FIN, gossip.number, 0))
+        await until(lambda: gossip.ended, "the end of the stream")
+        assert gossip.writable == (not extra)
+        if extra:
+            await peer.receives(DIRECTORY.encode(), 2)
+
+
+async def test_failed_handshake_is_reported_with_its_reason(nursery):
+    addresses, reasons = {}, []
+    _, swarm = await start(nursery, 1, addresses)
+    swarm.history.on_refusal = reasons.append
+    async with await trio.open_tcp_stream("127.0.0.1", int.from_bytes(addresses[swarm.me][0][-2:])) as stream:
+        await stream.send_all(proposal(NOISE) + b"\x00\x03bad")
+        await until(lambda: reasons, "a reason")
+    assert reasons[0].startswith("invalid handshake: ")
+
+
+@pytest.mark.parametrize("text", [format_peer_id(id_of(1))[:-1], format_peer_id(id_of(1)) + "1", "12D3KooW0"])
+def test_damaged_peer_id_is_refused(text):
+    assert parse_peer_id(format_peer_id(id_of(1))) == id_of(1)
+    with pytest.raises(MalformedError):
+        parse_peer_id(text)
 
 
 def test_strangers_neither_replace_members_nor_count_as_a_connection():
