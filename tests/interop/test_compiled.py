@@ -22,7 +22,7 @@ from node.wallet.vault import open_vault
 from tests.interop.compiled import LANGUAGES, compiled_peer
 from tests.interop.conversation import converse
 from tests.system.homes import connected, typed
-from tests.system.waiting import awaited
+from tests.system.waiting import awaited, within
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
@@ -32,6 +32,7 @@ BURSTS = (500, 1, 1, 20, 20)
 ACCOUNTS = -(-max(BURSTS) // (ACCOUNT_MOST - 1))
 """Per follower, since a node's mempool limits the transactions of one account."""
 PATIENCE_S = 600
+PURSE = bytes([9]) * 32
 
 
 class Followers:
@@ -56,13 +57,16 @@ class Followers:
         return [bytes([1 + LANGUAGES.index(peer.language), 1 + number]) * 16 for number in range(ACCOUNTS)]
 
     async def fund(self):
-        """Share half of the founder's coins among the followers' accounts."""
-        founder = open_vault(self.net.nodes[0].home.vault.read_bytes(), None).account_key
-        coins = await awaited("coins", lambda: self.ask_about("eth_getBalance", founder), PATIENCE_S, pause_s=1)
-        self.chain_id, nonce = await self.call("eth_chainId"), await self.ask_about("eth_getTransactionCount", founder)
+        """Share some of the founder's coins among the followers' accounts. Only the node may sign for its own."""
+        home = self.net.nodes[0].home
+        founder = open_vault(home.vault.read_bytes(), None).account_key
+        await awaited("coins", lambda: self.ask_about("eth_getBalance", founder), PATIENCE_S, pause_s=1)
+        await typed(home.path, "account", "send", f"0x{address_of(PURSE).hex()}", "0.05")
+        coins = await awaited("coins", lambda: self.ask_about("eth_getBalance", PURSE), PATIENCE_S, pause_s=1)
+        self.chain_id = await self.call("eth_chainId")
         secrets = [secret for peer in self.peers for secret in self.secrets_of(peer)]
-        for number, secret in enumerate(secrets, nonce):
-            signed = sign(founder, self.chain_id, number, *pay(address_of(secret)), value=coins // 2 // len(secrets))
+        for nonce, secret in enumerate(secrets):
+            signed = sign(PURSE, self.chain_id, nonce, *pay(address_of(secret)), value=coins // 2 // len(secrets))
             await self.call("eth_sendRawTransaction", f"0x{signed.hex()}")
         await awaited("funds", lambda: self.ask_about("eth_getBalance", secrets[-1]), PATIENCE_S, pause_s=1)
 
@@ -103,12 +107,19 @@ class Followers:
     async def check(self):
         """Every transaction is included and reaches the other follower, and both still hear blocks and find nodes."""
 
-        async def are_included():
+        async def missing():
             counts = {secret: await self.ask_about("eth_getTransactionCount", secret) for secret in self.nonces}
-            return counts == self.nonces
+            return {
+                secret[:2].hex(): (count, self.nonces[secret])
+                for secret, count in counts.items()
+                if count != self.nonces[secret]
+            }
 
         blocks = {peer: (await peer.request("state"))["heard"].get("blocks", 0) for peer in self.peers}
-        await awaited("inclusion of all transactions", are_included, PATIENCE_S, pause_s=2)
+        behind = await missing()
+        with within(lambda: f"accounts with their included and published transactions: {behind}", PATIENCE_S):
+            while behind := await missing():
+                await trio.sleep(2)
         for peer in self.peers:
             await self._check_hearing(peer, blocks[peer], self.published.total() - self.published[peer])
             assert await peer.request("fill") >= NODES
