@@ -22,7 +22,7 @@ from node.home.data_directory import Home
 from node.runtime.log import EventLog
 from node.runtime.nursery import bare_nursery
 from node.search.index_files import INDEXING, IndexedSession, SearchEntry, SearchIndexFiles, encode_part
-from node.search.languages import ocr_state
+from node.search.languages import ocr_state, reading_order
 from node.search.matching import FOLDING
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.export.playback import Recording
@@ -186,8 +186,9 @@ class SearchIndexer:
             yield
 
     async def _index_all(self) -> IndexingOutcome:
-        ocr = ocr_state(self._home.config().search_languages)
-        languages = [] if ocr.problem else ocr.languages
+        setting = self._home.config().search_languages
+        ocr = ocr_state(setting)
+        languages = [] if ocr.problem else reading_order(setting, ocr.languages)
         pending = self._pending(languages)
         indexed = 0
         problems = []

@@ -76,6 +76,16 @@ def ocr_state(setting: str) -> OcrState:
     return OcrState(required + usable, [code for code in optional if code not in usable], problem)
 
 
+def reading_order(setting: str, languages: list[str]) -> list[str]:
+    """Return the order for Tesseract, which prefers its first model, unless the user has chosen one.
+
+    English comes after the locale's languages, or it would read the Russian на as Ha. It comes before Hindi, whose
+    model reads 4711 as 47].
+    """
+    ranks = {"eng": 1, "hin": 2}
+    return sorted(languages, key=lambda code: ranks.get(code, 0)) if setting == AUTO else languages
+
+
 def packages(languages: list[str]) -> str:
     """Return the Debian packages of some languages, for a command line."""
     return " ".join(f"tesseract-ocr-{language.replace('_', '-')}" for language in languages)

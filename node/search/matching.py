@@ -7,7 +7,7 @@ and matches if one of them occurs there. Increase `FOLDING` whenever the stored 
 import re
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -15,7 +15,7 @@ from zlib import crc32
 from node.exits import ErrorId, UsageError
 from node.text.ordinary_text import fold_accents, fold_text
 
-FOLDING: Final = 2
+FOLDING: Final = 3
 """The version of the rules by which indexed text is folded."""
 QUERY_MAX: Final = 500
 """The most characters in a query."""
@@ -30,8 +30,10 @@ _TYPOGRAPHY: Final = str.maketrans("‘’“”–—", "''\"\"--")
 _QUOTES: Final = '"“”„«»「」'
 _TERM: Final = re.compile(rf"[{_QUOTES}]([^{_QUOTES}]+)[{_QUOTES}](?!\S)|(\S+)")
 _LOOKALIKES: Final = str.maketrans("o@li|", "00111")
-_UNSPACED: Final = "[\u0e00-\u0eff\u2e80-\u9fff\U00020000-\U0003ffff]"
-"""The letters of Thai, Lao, Chinese and Japanese, which are written without spaces."""
+_UNSPACED: Final = "[\u0e00-\u0eff\u2e80-\u9fff\uac00-\ud7a3\U00020000-\U0003ffff]"
+"""The letters of Thai, Lao, Chinese and Japanese, which are written without spaces, and of Korean, which OCR spaces."""
+_LETTER: Final = re.compile(r"(\s+)|.[\u0300-\u036f\u1160-\u11ff\u3099\u309a\uff9e\uff9f]*")
+"""White space, or a letter with the accents, Korean jamo or Japanese voicing marks that belong to it."""
 _GROUPING: Final = re.compile(
     r"\b[a-z01]{2}\d\d \w{4}(?: (?=[a-z]{0,3}\d)\w{1,4}){2,7}\b"  # an IBAN
     r"|(?<=\d)(?:[.'](?=(?:\d\d\.){0,3}\d{3}(?!\d))| (?=\d{3}))"
@@ -131,7 +133,7 @@ class _Term(NamedTuple):
     """The guests whose name or ID this is."""
 
 
-def _parse_term(typed: str, names: Mapping[str, str]) -> _Term:
+def _parse_term(typed: str, names: Mapping[str, str], *, is_for_old_index: bool) -> _Term:
     folded = fold(typed)
     guests = [node for node, name in names.items() if folded in fold(name)]
     if re.fullmatch("[0-9a-f]{64}", folded):
@@ -140,7 +142,7 @@ def _parse_term(typed: str, names: Mapping[str, str]) -> _Term:
         {
             *_variants(folded, _WRITTEN_STEPS),
             *(_variants(folded, _SCREEN_STEPS) if len(folded) > 3 else ()),  # "i7" must not find every 17
-            fold_accents(typed).translate(_TYPOGRAPHY),  # for an index that has not been folded again yet
+            *(_old_spellings(typed) if is_for_old_index else ()),
             *(node[:GUEST_DIGITS] for node in guests),
         }
         - {""}
@@ -152,6 +154,11 @@ def _parse_term(typed: str, names: Mapping[str, str]) -> _Term:
     words = [spelling.encode(errors="replace").split() for spelling in spellings]
     hashes = [_hashes(gram for word in spelling for gram in _grams(word)) for spelling in words]
     return _Term(re.compile(written), re.compile(on_screen), hashes, guests)
+
+
+def _old_spellings(typed: str) -> tuple[str, str]:
+    """Return a term as versions 1 and 2 of the folding stored it."""
+    return fold_accents(typed).translate(_TYPOGRAPHY), fold_accents(fold(typed))
 
 
 def _misread(typed: str) -> tuple[str, str] | None:
@@ -169,7 +176,7 @@ def _misread(typed: str) -> tuple[str, str] | None:
 class SearchQuery:
     """The words and phrases to find. `names` are the owner's names for guests, by node ID. Raises UsageError."""
 
-    def __init__(self, text: str, names: Mapping[str, str]) -> None:
+    def __init__(self, text: str, names: Mapping[str, str], *, is_for_old_index: bool = False) -> None:
         if len(text) > QUERY_MAX:
             raise UsageError(
                 f"a search can have at most {QUERY_MAX} characters: use fewer words",
@@ -177,7 +184,13 @@ class SearchQuery:
                 count=QUERY_MAX,
             )
         self.words = [term for term in dict.fromkeys(map("".join, _TERM.findall(text))) if fold(term)]
-        self._terms = [_parse_term(term, names) for term in self.words]
+        self._terms = [_parse_term(term, names, is_for_old_index=is_for_old_index) for term in self.words]
+        self._text, self._names = text, names
+
+    @cached_property
+    def for_old_index(self) -> "SearchQuery":
+        """The same query for an index that has not been folded again yet. It is less exact."""
+        return SearchQuery(self._text, self._names, is_for_old_index=True)
 
     def guests(self) -> list[str]:
         """Return the guests whose name or ID matches the whole query."""
@@ -219,7 +232,7 @@ class SearchQuery:
     def spans(self, text: str) -> Iterator[tuple[int, int]]:
         """Yield the start and end of each occurrence of a term in an unfolded text. They may overlap."""
         letters = list[tuple[str, int, int]]()
-        for run in re.finditer(r"(\s+)|.[\u0300-\u036f]*", text):
+        for run in _LETTER.finditer(text):
             letters += [(letter, *run.span()) for letter in (" " if run[1] else fold(run[0]))]
         variant = "".join(letter for letter, _, _ in letters)
         for step in (str, *_SCREEN_STEPS):

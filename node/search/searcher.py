@@ -10,7 +10,7 @@ from node.exits import reason
 from node.search.calls import CONTENT_KINDS, IndexingFailure, SearchHit, SearchIndexStatus, SessionHits
 from node.search.index_files import IndexedSession, SearchEntry, SearchIndexFiles
 from node.search.languages import OcrState
-from node.search.matching import SearchQuery
+from node.search.matching import FOLDING, SearchQuery
 from node.search.session_list import AnnotationText, SearchableSession
 
 HITS_SHOWN: Final = 3
@@ -108,6 +108,8 @@ class Searcher:
             self.skipped[session] = problem
         if (summary := self._summaries.get(session)) is None:
             return
+        if summary.folding != FOLDING:
+            query = query.for_old_index
         for number, bits in enumerate(summary.filters):
             if query.may_match(bits):
                 self._checkpoint()

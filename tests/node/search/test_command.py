@@ -300,15 +300,17 @@ def test_a_new_language_indexes_sessions_again(home: Path, typed: Typed, tmp_pat
 
 
 def test_an_index_with_earlier_folding_is_searched_and_then_folded_again(home: Path, typed: Typed, monkeypatch) -> None:
-    session = SessionId(bytes.fromhex(add(home, "one", trail=[event(1, "chat", node="owner", text="Łódź 12,500")])))
+    session = SessionId(
+        bytes.fromhex(add(home, "one", trail=[event(1, "chat", node="owner", text="Łódź 12,500 계약서")]))
+    )
     with monkeypatch.context() as patch:
         patch.setattr(SearchEntry, "folded", lambda entry: fold_accents(entry.text))
         index(typed)
     files = SearchIndexFiles(Home(home).search, unlock(Home(home), None).masters)
     files._write(session, "summary", encode(decode(files._read(session, "summary"))[:5]))
-    assert [len(hits(typed, word)) for word in ("Łódź", "lodz", "12500")] == [1, 0, 0]
+    assert [len(hits(typed, word)) for word in ("Łódź", "계약", "lodz", "12500")] == [1, 1, 0, 0]
     index(typed)
-    assert [len(hits(typed, word)) for word in ("Łódź", "lodz", "12500")] == [1, 1, 1]
+    assert [len(hits(typed, word)) for word in ("Łódź", "계약", "lodz", "12500")] == [1, 1, 1, 1]
 
 
 def test_the_name_in_a_title_is_found_without_the_index(home: Path, typed: Typed) -> None:

@@ -1,5 +1,7 @@
 """The comparison of queries with text, and the Bloom filter that must never hide a match."""
 
+from unicodedata import category, normalize
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -65,6 +67,17 @@ def test_words_match_anywhere_and_are_no_operators(query: str, text: str, is_fou
         ("“Frau Müller”", "Müller und Frau Meier", []),
         ('5" disk', 'a 5" disk', ['5"', "disk"]),
         ("می\u200cخواهم", "میخواهم", ["میخواهم"]),
+        ("계약서", "계 약 서 를 확인", ["계 약 서"]),
+        ("한국", normalize("NFD", "한국어"), [normalize("NFD", "한국")]),
+        ("하", "한국", []),
+        ("パス", "バス ハス ﾊﾟｽ", ["ﾊﾟｽ"]),
+        ("4711", "رقم ٤٧١١ or ۴۷۱۱ or ४७११", ["٤٧١١", "۴۷۱۱", "४७११"]),
+        ("کتاب", "كتـاب", ["كتـاب"]),
+        ("ไม้", "ไม่ ไม้", ["ไม้"]),
+        ("ปู", "ปี ป่า", []),
+        ("क्रम", "करम", []),
+        ("ज़रूर", "जरूर", ["जरूर"]),
+        ("hop dong", "Hợp đồng", ["Hợp", "đồng"]),
     ],
 )
 def test_text_is_found_and_marked_however_it_is_written(query, text, marked, on_screen) -> None:
@@ -100,7 +113,21 @@ def test_text_folds_alike_with_and_without_accents(text: str) -> None:
     assert fold(text) == "office run"
 
 
-@given(st.text(min_size=1, max_size=60), st.integers(0, 59), st.integers(1, 20))
+def test_hebrew_points_and_arabic_vowels_are_optional() -> None:
+    assert (fold("שָׁלוֹם"), fold("كِتَاب")) == ("שלום", fold("كتاب"))
+
+
+def is_whole_letter(character: str) -> bool:
+    """Exclude what is composed with the letter before it. A query must not match half of the result."""
+    first = fold(character)[:1] or " "
+    return not (category(first).startswith("M") or "\u1160" <= first <= "\u11ff")
+
+
+@given(
+    st.text(st.characters(codec="utf-8").filter(is_whole_letter), min_size=1, max_size=60),
+    st.integers(0, 59),
+    st.integers(1, 20),
+)
 def test_the_filter_never_excludes_a_match(text: str, start: int, length: int) -> None:
     query = SearchQuery(text[start : start + length], {})
     assert query.matches(fold(text))
