@@ -15,6 +15,8 @@ _MONTHS: Final = (
 _UNITS: Final = frozenset({"e", "t", "am", "pm", "eur", "usd"})
 """The other words that an English or German spreadsheet accepts in a number or a time."""
 _TRUTHS: Final = frozenset({"true", "false", "wahr", "falsch"})
+_SWISS: Final = frozenset({"CH", "LI"})
+"""Their spreadsheets use a decimal point and semicolons in every language, although French prose has a comma."""
 
 
 class Value(str):
@@ -54,26 +56,37 @@ def usdt_cell(millionths: int) -> Value:
     return Value(format_amount(millionths, fixed=True))
 
 
-def decimal_mark(locale: str) -> str:
-    """Return the decimal mark of a locale such as de or en_GB. Raises ValueError."""
-    from babel import UnknownLocaleError, numbers  # slow to load, and only exports need it
+class CsvDialect(NamedTuple):
+    """How a file writes numbers, and what it puts between cells."""
+
+    decimal_mark: str = "."
+    separator: str = ","
+
+
+def spreadsheet_dialect(locale: str) -> CsvDialect:
+    """Return what spreadsheets expect in a locale such as de or en_GB. Raises ValueError."""
+    from babel import Locale, UnknownLocaleError, numbers  # slow to load, and only exports need it
 
     try:
-        return numbers.get_decimal_symbol(locale.strip().replace("-", "_") or "?")
+        parsed = Locale.parse(locale.strip().replace("-", "_") or "?")
     except UnknownLocaleError as error:
         raise ValueError(str(error)) from error
+    if parsed.territory in _SWISS:
+        return CsvDialect(".", ";")
+    return CsvDialect(",", ";") if numbers.get_decimal_symbol(parsed) == "," else CsvDialect()
 
 
-def encode_csv(columns: Sequence[str], rows: Iterable[Mapping[str, Cell]], locale: str | None = None) -> bytes:
+def encode_csv(
+    columns: Sequence[str], rows: Iterable[Mapping[str, Cell]], locale: str | None = None, *, line_end: str = "\r\n"
+) -> bytes:
     """Encode a table for a spreadsheet in a locale, or else for a script. Missing cells are empty.
 
     A spreadsheet needs a byte order mark to recognise UTF-8, but a script would read it as part of the first heading.
     """
-    mark = "." if locale is None else decimal_mark(locale)
-    separator = ";" if mark == "," else ","
+    mark, separator = CsvDialect() if locale is None else spreadsheet_dialect(locale)
     lines = [separator.join(columns)]
     lines += [separator.join(_encode(row.get(column), mark) for column in columns) for row in rows]
-    return "".join(f"{line}\r\n" for line in lines).encode("utf-8" if locale is None else "utf-8-sig")
+    return "".join(line + line_end for line in lines).encode("utf-8" if locale is None else "utf-8-sig")
 
 
 def keep_as_text(text: str) -> str:

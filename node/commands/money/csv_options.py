@@ -6,12 +6,17 @@ from pathlib import Path
 
 from node.commands.options import CommandParser
 from node.commands.storage.keys import write_new_file
-from node.text.csv_files import Cell, decimal_mark, encode_csv
+from node.text.csv_files import Cell, encode_csv, spreadsheet_dialect
 
 
 def add_csv(parser: CommandParser, what: str) -> None:
     """Add --csv and --locale."""
     parser.add_argument("--csv", metavar="FILE", help=f"also write {what} to a new CSV file")
+    add_locale(parser)
+
+
+def add_locale(parser: CommandParser) -> None:
+    """Add --locale to a command that writes a CSV file."""
     parser.add_argument(
         "--locale",
         metavar="LOCALE",
@@ -22,7 +27,7 @@ def add_csv(parser: CommandParser, what: str) -> None:
 
 def _locale(text: str) -> str:
     try:
-        decimal_mark(text)
+        spreadsheet_dialect(text)
     except ValueError:
         raise argparse.ArgumentTypeError(f"{text!r} is not a locale: write one such as en, de or fr_CH") from None
     return text

@@ -7,6 +7,7 @@ from functools import partial
 from consensus.ids import Address
 from node.accounts.account_names import format_account, member_names
 from node.commands.confirming import add_yes, confirm_irreversible
+from node.commands.money.csv_options import add_locale
 from node.commands.money.payout_batches import BATCH_HELP, SHOWN, store_batch
 from node.commands.options import CommandParser, logged, not_logged
 from node.exits import DONE, NO
@@ -25,7 +26,7 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
     batch = load_batch(home, args.file, BatchStep.ATTEST)
     if args.template is not None:
-        waiting = write_template(home, batch, args.template)
+        waiting = write_template(home, batch, args.template, args.locale)
         console.say(f"Wrote {args.template} with {format_count(len(waiting), 'account')} to check.")
         command = " ".join(["lucid-node payout attest", *map(shell_word, filter(None, [args.file])), "--approved"])
         advice = f"Fill in each reference and the status `approved`, then run `{command} {shell_word(args.template)}`"
@@ -104,6 +105,7 @@ def define_attest(parser: CommandParser) -> None:
         help="a CSV list with the columns account, reference (to the identity documents) and status",
     )
     source.add_argument("--template", metavar="FILE", help="only write such a list of the waiting accounts, to fill in")
+    add_locale(parser)
     parser.add_argument(
         "--by",
         metavar="SIGNER",

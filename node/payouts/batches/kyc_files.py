@@ -54,12 +54,12 @@ class ReferenceHashes(NamedTuple):
     """The form without a secret, which releases up to 0.3.0 attested."""
 
 
-def write_template(home: Home, batch: LoadedBatch, out: str) -> list[Address]:
+def write_template(home: Home, batch: LoadedBatch, out: str, locale: str | None = None) -> list[Address]:
     """Write a list of the accounts that wait for an attestation to a new file, and return them."""
     check_unsigned(batch.file)
     waiting = [payment.account for payment in batch.file.batch.payments if not is_ready(payment)]
     with output(out) as file:
-        file.write(template(waiting, member_names(home)))
+        file.write(template(waiting, member_names(home), locale))
     return waiting
 
 

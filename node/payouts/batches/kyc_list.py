@@ -55,12 +55,11 @@ class _Row(NamedTuple):
     """The other cells that are not empty, by column."""
 
 
-def template(accounts: Iterable[Address], names: Mapping[Address, str]) -> bytes:
+def template(accounts: Iterable[Address], names: Mapping[Address, str], locale: str | None = None) -> bytes:
     """Return a list for the officer to fill in. As it is, it is refused."""
     members = {account: f"(member: {names[account]})" if account in names else "" for account in accounts}
     rows = [{"account": format_address(account), "member": member} for account, member in members.items()]
-    locale = None if all(map(str.isascii, members.values())) else "en"
-    return encode_csv([*HEADINGS.split(","), "member"], rows, locale)
+    return encode_csv([*HEADINGS.split(","), "member"], rows, locale, line_end="\n" if locale is None else "\r\n")
 
 
 def clean_reference(text: str) -> str:

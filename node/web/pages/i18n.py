@@ -4,7 +4,7 @@ Templates are written in English. Each other language is a gettext catalogue, `l
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import cache, lru_cache
@@ -21,6 +21,8 @@ from babel.messages.pofile import read_po
 from babel.numbers import get_decimal_symbol, get_group_symbol
 from babel.units import format_unit
 from markupsafe import Markup
+
+from node.text.ordinary_text import isolated
 
 CATALOGUES: Final = Path(__file__).parent / "locale"
 DEFAULT_LANGUAGE: Final = "en"
@@ -47,22 +49,30 @@ def translatable(text: str) -> str:
     return text
 
 
+def _all_isolated(values: Mapping[str, object]) -> dict[str, object]:
+    return {name: isolated(value) if isinstance(value, str) else value for name, value in values.items()}
+
+
 class Localizer:
     """Translates texts and formats values for the best locale in an `Accept-Language` header."""
 
     def __init__(self, accepted: str = "") -> None:
-        self.locale = next(iter(_supported_locales(accepted)), Locale.parse(DEFAULT_LANGUAGE))
+        locales = [*_accepted_locales(accepted), Locale.parse(DEFAULT_LANGUAGE)]
+        self.preferred = locales[0]
+        """The reader's own locale, even if there is no translation for it."""
+        self.locale = next(locale for locale in locales if locale.language in LANGUAGES)
         self.language = self.locale.language
         self._translations = _translations(self.language)
 
     def gettext(self, english: str, **values: object) -> str:
         """Translate a text and fill in its `{placeholders}`. The result is plain text, which the template escapes."""
         translated = self._translations.gettext(english)
-        return translated.format(**values) if values else translated
+        return translated.format(**_all_isolated(values)) if values else translated
 
     def ngettext(self, singular: str, plural: str, count: int, **values: object) -> str:
         """Translate a text in the plural form for `count`, which also fills in `{count}`."""
-        return self._translations.ngettext(singular, plural, count).format(count=self.number(count), **values)
+        translated = self._translations.ngettext(singular, plural, count)
+        return translated.format(count=self.number(count), **_all_isolated(values))
 
     def number(self, value: float | Decimal, digits: int = 0) -> str:
         """Format a number, as 1,234.50 or 1.234,50. Babel's function drops the apostrophes of large Swiss numbers."""
@@ -163,8 +173,8 @@ def _at(ms: int) -> datetime:
 
 
 @lru_cache(maxsize=16)
-def _supported_locales(accepted: str) -> list[Locale]:
-    """Return the locales in an Accept-Language header that have a translation, most preferred first."""
+def _accepted_locales(accepted: str) -> list[Locale]:
+    """Return the locales in an Accept-Language header, most preferred first."""
     wanted = []
     for part in accepted.split(",")[:_RANGES_MAX]:
         name, _, weight = part.partition(";")
@@ -173,6 +183,6 @@ def _supported_locales(accepted: str) -> list[Locale]:
             quality = float(weight.partition("=")[2] or 1)
         except (ValueError, TypeError, UnknownLocaleError):
             continue
-        if locale.language in LANGUAGES and quality > 0:
+        if quality > 0:
             wanted.append((quality, locale))
     return [locale for _, locale in sorted(wanted, key=lambda entry: -entry[0])]

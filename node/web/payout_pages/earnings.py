@@ -46,7 +46,7 @@ async def download_earnings(
     """Download the file of `earnings --csv`, for a spreadsheet in the reader's locale."""
     chosen = selection(first.strip(), to.strip(), "", (), held=False)
     dates = DateRange(chosen.begin, chosen.end, zone=None)
-    table = await ask.run_in_thread(_earnings_file, dates, str(localizer_of(request).locale))
+    table = await ask.run_in_thread(_earnings_file, dates, str(localizer_of(request).preferred))
     return Response(table, media_type="text/csv", headers=download_headers("lucid-earnings.csv"))
 
 

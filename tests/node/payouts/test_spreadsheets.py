@@ -1,6 +1,7 @@
-"""LibreOffice opens the exports in English and in German: amounts are numbers, dates are dates, and names stay text."""
+"""LibreOffice opens the exports in several locales: amounts are numbers, dates are dates, and names stay text."""
 
 import csv
+import re
 import subprocess
 import xml.etree.ElementTree as ET
 from decimal import Decimal
@@ -14,6 +15,8 @@ from consensus.rewards.revenue import USDT
 from node.exits import UsageError
 from node.payouts.batches.kyc_list import decode_list, read_kyc_list, template
 from node.payouts.payrolls.payroll import payment_id
+from node.text.csv_files import spreadsheet_dialect
+from node.web.pages.i18n import Localizer
 from tests.node.chain.branches import ME
 from tests.node.network_spec.networks import PAYOUTS
 from tests.node.payouts.payroll_shell import Shell, name_members
@@ -23,7 +26,7 @@ pytestmark = pytest.mark.component
 
 NAMES = ["=1+1", "007", "1-2", 'Müller; "Bob"', "a;b", "Jan 2", "Mai 2027", "TRUE", "wahr", "1e5", "50%", "-5", "Bob"]
 MEMBERS = dict(zip([OTHER, LATE, *(Address(bytes([at]) * 20) for at in range(0x90, 0xFF))], NAMES, strict=False))
-LANGUAGE_IDS = {"en": 1033, "de": 1031}
+LANGUAGE_IDS = {"en": 1033, "de": 1031, "fr": 1036, "fr_CH": 4108}
 OFFICE, TABLE = (f"{{urn:oasis:names:tc:opendocument:xmlns:{name}:1.0}}" for name in ("office", "table"))
 EXPORTS = {"statement": ("treasury", "statement"), "earnings": ("earnings",), "payroll": ("payroll", "show", "1")}
 
@@ -74,6 +77,24 @@ def test_libreoffice_reads_what_a_script_reads(tmp_path, monkeypatch, locale):
     end = [row["kind"][1] for row in sheets["statement"]].index("closing")
     *amounts, closing = (Decimal(row["usdt"][1]) for row in sheets["statement"][: end + 1])
     assert sum(amounts) == closing
+
+
+def test_swiss_spreadsheets_get_points_and_semicolons():
+    assert {spreadsheet_dialect(locale) for locale in ("de_CH", "fr-CH", "it_CH", "de_LI")} == {(".", ";")}
+
+
+def test_download_follows_a_browser_for_which_there_is_no_translation():
+    localizer = Localizer("fr-FR,fr;q=0.9,en;q=0.5")
+    assert (localizer.language, str(localizer.preferred)) == ("en", "fr_FR")
+
+
+def test_the_kyc_list_has_a_byte_order_mark_and_carriage_returns_only_for_a_locale():
+    names = {OTHER: "Müller"}
+    assert re.fullmatch("account,reference,status,member\nT\\w+,,,.member: Müller.\n", template(names, names).decode())
+    for_spreadsheet = template(names, names, "de")
+    assert for_spreadsheet.startswith(b"\xef\xbb\xbfaccount;reference;status;member\r\n")
+    filled = decode_list(for_spreadsheet.replace(b";;;", b";passport 7;approved;"), "list")
+    assert read_kyc_list(filled, "list").approved == {OTHER: "passport 7"}
 
 
 def test_the_kyc_list_survives_being_saved_by_libreoffice(tmp_path):
