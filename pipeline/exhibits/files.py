@@ -53,7 +53,9 @@ class Exhibit:
     def files(self, proof: Iterable[bytes]) -> Iterator[tuple[str, Iterator[bytes]]]:
         """Yield each file's path and parts. Read a file to its end before the next, which may state its hash."""
         content = self._content
-        readable_trail = texts.readable_trail if self.version == 1 else texts_v2.readable_trail
+        readable_trail = (
+            texts.readable_trail if self.version == 1 else partial(texts_v2.readable_trail, version=self.version)
+        )
         facts_page = texts.facts_page if self.version == 1 else partial(texts_v2.facts_page, version=self.version)
         yield self._hashed(VERSION_NAME, [b"%d\n" % self.version])
         yield self._hashed(VIDEO, self.video.parts())

@@ -19,6 +19,11 @@ from pipeline.stream import Stream
 
 _PAGE: Final = files("pipeline.exhibits") / "facts_v2.html"
 _TORN_JOURNAL: Final = re.compile(r"the journal of [a-z]+/[0-9]+ ended in [0-9]+ unreadable bytes")
+_QUOTED: Final = re.compile(r'"((?:[^"\\]|\\.)*+)"')
+_RIGHT_TO_LEFT: Final = re.compile(
+    "[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefe\U00010800-\U00010fff\U0001e800-\U0001efff]"
+)
+"""Ranges, because the format must not depend on Python's version of Unicode."""
 _LOST: Final = (
     "A part of this recording was lost before it was sealed, by a power cut or a change, which the proof cannot tell "
     "apart. This exhibit has the part that was sealed."
@@ -44,7 +49,22 @@ def describe_loss(manifest: Manifest) -> str | None:
     return f"{_LOST} The recorder noted: {texts.shortened(losses[0], 200)}{more}."
 
 
-def readable_trail(content: ExhibitContent, video: ExhibitVideo) -> Iterator[bytes]:
+def _encode_line(line: str, version: int) -> bytes:
+    """From version 3 on, right-to-left text is isolated within its quotes, and its line is marked as left-to-right.
+
+    The mark is for viewers that take a line's direction from its first letter, even if that is isolated.
+    """
+    line = texts.visible(line)
+    if version > 2 and _RIGHT_TO_LEFT.search(line):
+        line = "\u200e" + _QUOTED.sub(_isolated, line)
+    return f"{line}\n".encode()
+
+
+def _isolated(quoted: re.Match[str]) -> str:
+    return f'"\u2068{quoted[1]}\u2069"' if _RIGHT_TO_LEFT.search(quoted[1]) else quoted[0]
+
+
+def readable_trail(content: ExhibitContent, video: ExhibitVideo, version: int = 2) -> Iterator[bytes]:
     """Yield `trail.txt`."""
     manifest = content.manifest
     zero = content.opening.started + video.zero_ms
@@ -76,7 +96,7 @@ def readable_trail(content: ExhibitContent, video: ExhibitVideo) -> Iterator[byt
         "",
         "EVENTS",
     ]
-    yield "".join(f"{texts.visible(line)}\n" for line in head).encode()
+    yield b"".join(_encode_line(line, version) for line in head)
     # The manifest has each stream's gaps. The trail's own note of one adds only a private detail.
     listed = (each for each in fold_input(events()) if each["k"] != "gap" or "stream" not in each or "detail" in each)
     rows = chain(
@@ -84,7 +104,7 @@ def readable_trail(content: ExhibitContent, video: ExhibitVideo) -> Iterator[byt
         (row(event["t"], sentences.describe(event)) for event in listed),
     )
     for line in texts.in_order(rows):
-        yield f"{texts.visible(line)}\n".encode()
+        yield _encode_line(line, version)
 
 
 def _guest_lines(manifest: Manifest, sentences: TrailSentences) -> list[str]:
@@ -141,6 +161,8 @@ def facts_page(
         "interruptions": _omission_list(content, zero),
         "outcome": "It reports the loss, and must also print" if is_damaged else "It must succeed and print",
         "release": _RELEASE.format(FIRST_RELEASES[version]) if version > 2 else "",
+        "main": "<main>\n" if version > 2 else "",
+        "end_main": "</main>\n" if version > 2 else "",
         "version": str(version),
     }
     if content.disclosed is None and loss:

@@ -49,9 +49,11 @@ def test_page_and_player_use_the_same_sentences(language: str) -> None:
     burst = {"k": "input", "t": 0, "until": 0, "keys": 2, "clicks": 0, "scrolls": 0}
     events += [burst, burst | {"node": ANN}, burst | {"sent_through_lucid": False}]
     events.append({"k": "upload", "t": 0, "size": 1})
+    events.append({"k": "chat", "t": 0, "node": ANN, "text": "أرسل report.pdf \u2069الآن"})
     module = (ROOT / "pipeline/proofs/page/sentences.mjs").as_uri()
     command = [NODE, "--input-type=module", "--eval", SCRIPT, module, language, json.dumps(events)]
     of_page = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
     events = [event | {"k": INPUT} if event["k"] == "input" else event for event in events]
     of_player = map(Sentences(Localizer(language), lambda _node, _at: "Ann", {ANN: 1}).describe, events)
+    assert "\u2068أرسل report.pdf \ufffdالآن\u2069" in of_page[-1]
     assert [" ".join(one.split()) for one in of_page] == [" ".join(one.split()) for one in of_player]

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from node.text.ordinary_text import is_ordinary_line
+from node.text.ordinary_text import is_ordinary_line, isolated
 from node.web.pages.i18n import Localizer
 from pipeline.proofs.extent import JoinedGap
 from pipeline.proofs.rights import Right
@@ -18,9 +18,9 @@ UNREADABLE: Final = "?"
 
 
 def printable(value: object) -> str:
-    """Format a recorded value for one line, without the invisible characters that could reorder or hide a sentence."""
+    """Format a recorded value for one line, so that it can neither reorder nor hide the sentence around it."""
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-    return text if is_ordinary_line(text) else "".join(map(_visible, " ".join(text.split())))
+    return isolated(text if is_ordinary_line(text) else "".join(map(_visible, " ".join(text.split()))))
 
 
 def _visible(letter: str) -> str:

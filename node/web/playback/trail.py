@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from threading import Lock
 from typing import Any, Final, Literal, NamedTuple
 
+from node.text.ordinary_text import fold_text
 from node.web.pages.i18n import Localizer
 from node.web.playback.sentences import INPUT, UNREADABLE, Event, Sentences, printable
 from node.web.playback.timeline import GuestPresence, Mark, VideoPeriod
@@ -306,8 +307,8 @@ class AuditTrail:
 
 
 def _normalise(text: str) -> bytes:
-    """Fold case and white space, so that a typed space also finds the no-break space in a size."""
-    return " ".join(text.casefold().split()).encode()
+    """Fold a text, so that a typed space also finds the no-break space in a size, and isolates are not in the way."""
+    return fold_text(text).encode(errors="replace")
 
 
 def _lines(chunks: Iterable[bytes]) -> Iterator[bytes]:

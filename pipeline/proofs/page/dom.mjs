@@ -55,3 +55,8 @@ export const formatSpans = (spans) => spans.map(({ first, last }) => label("span
 
 /** Makes the characters visible with which a recorded text could reorder the sentence around it. */
 export const plainText = (text) => String(text).replace(/[\u202a-\u202e\u2066-\u2069]/g, "\ufffd")
+
+const RIGHT_TO_LEFT = /[\u0590-\u08ff\u200f\ufb1d-\ufdff\ufe70-\ufefe\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u
+
+/** Prepares a recorded text for insertion into a sentence, so that neither reorders the other. */
+export const isolated = (text) => (RIGHT_TO_LEFT.test(text) ? `\u2068${plainText(text)}\u2069` : plainText(text))

@@ -48,7 +48,7 @@ export class EventList {
   #filter() {
     const wanted = byId("search").value.trim().toLowerCase()
     const isTechnical = byId("technical").checked
-    const matches = (entry) => `${(entry.sentence ??= describeEntry(entry))} ${isTechnical ? JSON.stringify(entry.event) : ""}`.toLowerCase().includes(wanted)
+    const matches = (entry) => `${(entry.sentence ??= describeEntry(entry))} ${isTechnical ? JSON.stringify(entry.event) : ""}`.replace(/[\u2068\u2069]/g, "").toLowerCase().includes(wanted)
     this.#matching = this.trail.entries.filter((entry) => (isTechnical || !isReceipt(entry.event)) && (!wanted || matches(entry)))
     this.#current = -1
     this.#show(0)

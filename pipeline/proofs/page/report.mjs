@@ -2,7 +2,7 @@
 import { VIDEO } from "./archive.mjs"
 import { lengthOf, NO_SIGNER, UNREADABLE_JOURNAL, verdictToJson } from "./bundle.mjs"
 import { hex } from "./cbor.mjs"
-import { createElement, formatClock, formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
+import { createElement, formatClock, formatEnd, formatLength, formatSize, formatTime, isolated, plainText } from "./dom.mjs"
 import { excerptItems, excerptTimes, excerptVerdict, notProvenBy } from "./excerpt_report.mjs"
 import { LATEST_VERSION } from "./exhibit.mjs"
 import { fingerprint } from "./fingerprint.mjs"
@@ -88,7 +88,7 @@ function when(verdict, found, hasNetwork, excerpt) {
   return section("when", paragraph(label("recorded", period, formatClock(lengthOf(verdict)))), ...list([...excerptTimes(excerpt), ...timeItems(found.times), ...timestampItems(found.timestamps), ...anchors]))
 }
 
-const withNames = (key, guest) => (guest?.names.length ? label("named", [...new Set(guest.names)].join(" / "), unnamed(key)) : unnamed(key))
+const withNames = (key, guest) => (guest?.names.length ? label("named", [...new Set(guest.names)].map(isolated).join(" / "), unnamed(key)) : unnamed(key))
 
 function describeGuest(key, found, guest) {
   const visits = (guest?.visits ?? []).map(({ joined, left, watches }) => {
@@ -96,14 +96,14 @@ function describeGuest(key, found, guest) {
     return watches ? `${period} ${label("watchedOnly")}` : period
   })
   const consent = label(found.link_guests.includes(key) ? "cameByLink" : found.guests.includes(key) ? "cameByNode" : "onlyInTrail")
-  return ["plain", plainText(`${withNames(key, guest)}${visits.length ? ` ${label("wasPresent", visits.join("; "))}` : ""}. ${consent}`)]
+  return ["plain", `${withNames(key, guest)}${visits.length ? ` ${label("wasPresent", visits.join("; "))}` : ""}. ${consent}`]
 }
 
 function whoWasPresent(verdict, found, trail, everyone) {
   const keys = everyone.filter((key) => !stayedOutside(trail?.guests.get(key)))
   const outsiders = [...(trail?.guests.values() ?? [])].filter(stayedOutside).map((one) => {
     const hasAgreed = one.agreed || found.guests.includes(one.key)
-    return ["plain", plainText(`${withNames(one.key, one)} ${label(hasAgreed ? "neverJoined" : "neverAgreed")}`)]
+    return ["plain", `${withNames(one.key, one)} ${label(hasAgreed ? "neverJoined" : "neverAgreed")}`]
   })
   const outside = outsiders.length ? [paragraph(label("outsiders")), ...list(outsiders)] : []
   const known = !everyone.length ? [] : [paragraph(label(verdict.sealedDisclosures ? "excerptGuests" : trail ? "namesUnverified" : isPlayable(verdict) ? "namesLocked" : "namesAbsent"))]
@@ -120,15 +120,15 @@ function whoWasPresentInExcerpt(verdict, found, trail, everyone) {
 /** Lists what the recording lacks, and last what the recorder noted without losing anything. */
 function missingItems({ manifest, deletion, withChunks, sealedDisclosures }, found, trail) {
   const sentences = []
-  if (deletion) sentences.push([label("deleted", formatTime(deletion.at)), ...(deletion.reason ? [label("deletedWhy", deletion.reason)] : [])].join(" "))
+  if (deletion) sentences.push([label("deleted", formatTime(deletion.at)), ...(deletion.reason ? [label("deletedWhy", isolated(deletion.reason))] : [])].join(" "))
   else if (!withChunks && !sealedDisclosures) sentences.push(label("recordsOnly"))
-  if (!manifest.complete) sentences.push(`${label("ended")}: ${manifest.reason}`)
+  if (!manifest.complete) sentences.push(`${label("ended")}: ${isolated(manifest.reason)}`)
   for (const event of trail?.unobserved ?? []) sentences.push(`${formatTime(event.t)}: ${describeEntry({ event })}`)
   if (trail?.dropped) sentences.push(describeEntry({ event: { k: "dropped", n: trail.dropped } }))
   if (trail?.unreadable) sentences.push(label("unreadableLines", trail.unreadable))
   const gaps = joinGaps(manifest.gaps).map(describeGap)
-  const notes = found.incidents.filter((what) => what !== manifest.reason).map((what) => ["plain", plainText(`${label("recorderNoted")} ${what}`)])
-  return [...[...sentences, ...gaps].map((sentence) => ["open", plainText(sentence)]), ...notes]
+  const notes = found.incidents.filter((what) => what !== manifest.reason).map((what) => ["plain", `${label("recorderNoted")} ${isolated(what)}`])
+  return [...[...sentences, ...gaps].map((sentence) => ["open", sentence]), ...notes]
 }
 
 /** Returns the sentence about a manifest's gaps. The wait for the first picture interrupts nothing. */

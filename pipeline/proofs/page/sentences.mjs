@@ -1,5 +1,5 @@
 // Audit events as sentences in English and German. tests/page/test_sentences.py compares them with the web UI's.
-import { formatEnd, formatLength, formatSize, formatTime, plainText } from "./dom.mjs"
+import { formatEnd, formatLength, formatSize, formatTime, isolated, plainText } from "./dom.mjs"
 import { ACTIONS } from "./rights.mjs"
 import { counted, label, LANGUAGE } from "./texts.mjs"
 import { AWAITING_GUEST } from "./trail.mjs"
@@ -152,7 +152,12 @@ export const numberGuests = (keys) => void (guestNumbers = new Map([...new Set(k
 /** Returns what to call a guest whose name is not known. */
 export const unnamed = (key) => `${say("Guest", "Gast")} ${guestNumbers.get(key) ?? plainText(key.slice(0, KEY_DIGITS))}`
 
-const nameOf = ({ guest, name }) => name ?? guest?.names[0] ?? unnamed(guest?.key ?? "?")
+/** A given `name` must be isolated already. */
+const nameOf = ({ guest, name }) => name ?? (guest?.names.length ? isolated(guest.names[0]) : unnamed(guest?.key ?? "?"))
+
+/** Isolates every text of an event. A list or an object in place of a text is covered too. */
+const isolatedFields = (event) =>
+  Object.fromEntries(Object.entries(event).map(([field, value]) => [field, typeof value === "string" || (value && typeof value === "object") ? isolated(value) : value]))
 
 /** Names what is missing in a gap of the manifest, or in one from `joinGaps`. */
 function nothingOf({ stream, streams = [stream] }) {
@@ -186,8 +191,8 @@ export function describeEntry({ event, guest, name, gap, recipients = [] }) {
   }
   const { t: _, k: kind, ...fields } = event
   try {
-    if (Object.hasOwn(BY_KIND, kind)) return plainText(BY_KIND[kind](event, nameOf({ guest, name }), recipients.map(nameOf).join(", ")))
+    if (Object.hasOwn(BY_KIND, kind)) return BY_KIND[kind](isolatedFields(event), nameOf({ guest, name }), recipients.map(nameOf).join(", "))
   } catch {} // listed below
-  const listed = Object.entries(fields).map(([field, value]) => `${field} ${JSON.stringify(value)}`)
-  return plainText(because(say(`Event “${kind}”`, `Ereignis „${kind}“`), { reason: listed.join(", ") }))
+  const listed = Object.entries(fields).map(([field, value]) => `${isolated(field)} ${isolated(JSON.stringify(value))}`)
+  return because(say(`Event “${isolated(kind)}”`, `Ereignis „${isolated(kind)}“`), { reason: listed.join(", ") })
 }

@@ -174,7 +174,9 @@ const shortcuts = {
 document.addEventListener("keydown", (event) => {
   const { target, key } = event
   if (key === "Escape") target.blur()
-  const action = shortcuts[key?.toLowerCase()]
+  // A layout with another alphabet has the letters where a US keyboard has them.
+  const letter = /^(?!\p{Script=Latin})[\p{L}\p{M}]$/u.test(key) && event.code.match(/^Key(.)$/)?.[1]
+  const action = shortcuts[(letter || key)?.toLowerCase()]
   if (!action || event.ctrlKey || event.metaKey || event.altKey || target.matches("input:not([type=checkbox]), textarea")) return
   const isNative = key === " " ? "button, summary, select, input, video" : "select, video"
   if (/^( |Arrow)/.test(key) && target.matches(isNative)) return
