@@ -120,7 +120,7 @@ def parse_actions(actions: Sequence[Any]) -> Iterator[InputEvent]:
     [b, number, is down, modifiers]  press or release a button
     [w, steps, steps]                turn the wheel; down and right are positive
     [t, text]                        type characters; one that no key can type has the keysym 0
-    [k, key, modifiers]              one stroke of a shortcut, or of a key that types no character
+    [k, key, modifiers]              one stroke of a shortcut, or of a key that types no character; 0 if unknown
     [p, text], [p, text, true]       put text on the clipboard; `true` if another part follows
     [u, has succeeded]               the upload of a pasted image or of pasted files has ended
     """
@@ -136,8 +136,7 @@ def parse_actions(actions: Sequence[Any]) -> Iterator[InputEvent]:
                 for character in text.replace("\r\n", "\n"):
                     yield InputEvent("k", (keysyms.of_character(character) or 0, ""))
             case ["k", str(name), str(modifiers)]:
-                if keysym := keysyms.of_key(name, _known(modifiers)):
-                    yield InputEvent("k", (keysym, _known(modifiers)))
+                yield InputEvent("k", (keysyms.of_key(name, _known(modifiers)), _known(modifiers)))
             case ["p", str(text), *more]:
                 yield InputEvent("p", (text.encode(errors="replace").decode(), more == [True]))
             case ["u", bool(has_succeeded)]:

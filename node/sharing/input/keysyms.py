@@ -29,7 +29,19 @@ _NAMES: Final = {
     "PageDown": "Next",
     "ContextMenu": "Menu",
     "PrintScreen": "Print",
+    "AllCandidates": "MultipleCandidate",
+    "Alphanumeric": "Eisu_Shift",
+    "CodeInput": "Codeinput",
+    "Convert": "Henkan",
+    "NonConvert": "Muhenkan",
+    "Eisu": "Eisu_toggle",
+    "HiraganaKatakana": "Hiragana_Katakana",
+    "KanaMode": "Kana_Lock",
+    "KanjiMode": "Kanji",
+    "ZenkakuHankaku": "Zenkaku_Hankaku",
 }
+_KOREAN: Final = {"HangulMode": 0xFF31, "HanjaMode": 0xFF34, "JunjaMode": 0xFF38}
+"""Xlib knows their names only after `load_keysym_group`, which changes it for the whole process."""
 _LATIN: Final = str.maketrans("йцукенгшщзхъфывапролджэячсмитьбюё", "qwertyuiop[]asdfghjkl;'zxcvbnm,.`")
 """The viewer of release 7bd35fb names a shortcut by its Cyrillic letter; programs expect that key's Latin letter."""
 
@@ -46,7 +58,7 @@ def of_character(character: str) -> int:
 def of_key(name: str, modifiers: str) -> int:
     """Return the keysym of a key as a browser names it, or 0. The case of a letter follows Shift, never Caps Lock."""
     if len(name) != 1:
-        return int(XK.string_to_keysym(_NAMES.get(name, name)))
+        return _KOREAN.get(name) or int(XK.string_to_keysym(_NAMES.get(name, name)))
     if set(modifiers) - {"s"}:
         name = name.lower()[0].translate(_LATIN)
     if "s" in modifiers and len(name.upper()) == 1:

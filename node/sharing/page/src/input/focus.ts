@@ -12,6 +12,8 @@ let isReleased = false
 const isInField = (): boolean => Boolean(document.activeElement?.matches(FIELDS))
 const isInDialog = (): boolean => Boolean(document.querySelector("dialog[open]"))
 
+export const usesTouch = (): boolean => isTouched
+
 /** Note whether the guest last used a finger. Taking the focus would then open the on-screen keyboard. */
 export function setTouched(isTouch: boolean): void {
   isTouched = isTouch

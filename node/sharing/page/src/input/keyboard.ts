@@ -3,20 +3,32 @@
 import { finishPaste, startPaste } from "../clipboard/paste.ts"
 import { noteShortcut } from "../clipboard/source.ts"
 import { keyboardField } from "../dom.ts"
-import { notify } from "../notices.ts"
+import { notify, showHint } from "../notices.ts"
 import { act } from "./actions.ts"
 import { focusKeyboard, isForDesktop } from "./focus.ts"
 import { heldModifiers, IS_APPLE, isAnyLatched, isCommandCtrl, releaseLatched, tap, withLatched } from "./modifiers.ts"
+import { emptyField, hasUnsentText, postponeEmptying, settleText, showComposition, takeChange } from "./typed-text.ts"
 
-/** Phone keyboards report no Backspace key, so they need something to delete. */
-const PLACEHOLDER = "\u200b"
-const IGNORED_KEYS = [
-  ...["Dead", "Process", "Unidentified", "Compose", "Shift", "Control", "Alt", "Meta", "OS", "Super", "Hyper"],
-  ...["AltGraph", "CapsLock", "NumLock", "ScrollLock", "GroupNext", "GroupPrevious", "GroupFirst", "GroupLast"],
-  "ModeChange",
+/** Keys that only change what other keys type, and those that an input method has taken. */
+const SILENT_KEYS = [
+  ...["Dead", "Process", "Compose", "Shift", "Control", "Alt", "Meta", "OS", "Super", "Hyper", "Fn", "FnLock"],
+  ...["AltGraph", "CapsLock", "NumLock", "ScrollLock", "Symbol", "SymbolLock", "ModeChange"],
+  ...["GroupNext", "GroupPrevious", "GroupFirst", "GroupLast"],
 ]
-/** The modifiers that do something on their own. */
-const TAPS: Record<string, string> = { Meta: "Super_L", OS: "Super_L", Super: "Super_L", Alt: "Alt_L" }
+/** Keys that the guest means for their own computer. The desktop stops the input at any other that it does not know. */
+const LOCAL_KEY = /^(Audio|Brightness|Browser|Eject|Hibernate|Launch|LogOff|Media|Microphone|Power|Standby|WakeUp)/
+/** The `keyCode` of a key that an input method or a phone's keyboard turns into text. */
+const PROCESSED = 229
+/** Firefox has no names for the Korean keys, but reports where they are. */
+const UNNAMED_KEYS: Record<string, string> = { Lang1: "HangulMode", Lang2: "HanjaMode" }
+/** The modifiers that do something on their own, with their letters. Shift switches Chinese input methods. */
+const TAPS: Record<string, [key: string, letter: string]> = {
+  Meta: ["Super_L", "m"],
+  OS: ["Super_L", "m"],
+  Super: ["Super_L", "m"],
+  Alt: ["Alt_L", "a"],
+  Shift: ["Shift_L", "s"],
+}
 const US_SYMBOLS: Record<string, string> = {
   Backquote: "`~",
   Minus: "-_",
@@ -32,19 +44,21 @@ const US_SYMBOLS: Record<string, string> = {
 }
 
 const HIDDEN_ALT = "That key was not sent. Tor Browser hides Alt from pages, so press Alt in the Keys panel first."
+const UNNAMED = "That key was not sent, because the browser does not say which it is. Look for it in the Keys panel."
 
 /** The character whose key is down, until its text arrives. With Alt, Tor Browser reports the plain key and no text. */
 let awaited = ""
 let hasExplainedAlt = false
 
-const typedText = (): string => keyboardField.value.replaceAll(PLACEHOLDER, "")
 const isCharacter = (key: string): boolean => [...key].length === 1
 
 /** Send the text that an input method is still composing, so that the guest's next action does not overtake it. */
 export function commitComposition(): void {
-  if (!typedText()) return
-  focusKeyboard() // an input method commits when its field loses the focus
-  sendTyped()
+  if (hasUnsentText()) {
+    focusKeyboard() // an input method commits when its field loses the focus
+    sendTyped()
+  }
+  settleText()
 }
 
 /** Send a key with the given and the latched modifiers. */
@@ -59,29 +73,47 @@ export function stroke(key: string, held = ""): void {
 function typesText(event: KeyboardEvent): boolean {
   const { key, ctrlKey, altKey, metaKey } = event
   if (!isCharacter(key) || metaKey) return false
+  if (key === " " && event.shiftKey) return false // it switches Korean input methods, and is a space elsewhere
   if (event.getModifierState("AltGraph") && ctrlKey === altKey) return true // Windows may report AltGr as Ctrl and Alt
   return !ctrlKey && (!altKey || IS_APPLE) // Apple's Option key is its AltGr
 }
 
 /** Name a shortcut's key. Programs know shortcuts by Latin letters, and Caps Lock is no part of them. */
 function shortcutKey({ key, code, shiftKey }: KeyboardEvent): string {
-  if (!isCharacter(key)) return key
+  if (!isCharacter(key)) return (key === "Unidentified" && UNNAMED_KEYS[code]) || key
   const isForeign = /[\p{L}\p{M}]/u.test(key) && !/\p{Script=Latin}/u.test(key)
   const latin = isForeign ? (code.match(/^(?:Key|Digit)(.)$/)?.[1] ?? US_SYMBOLS[code]?.[Number(shiftKey)]) : key
   return [...(latin ?? key).toLowerCase()][0] ?? key
 }
 
+/** Return whether a key is a modifier that has been pressed on its own. */
+function isAlone(event: KeyboardEvent, held: string): boolean {
+  const letter = TAPS[event.key]?.[1]
+  const isCommand = event.key === "Meta" && isCommandCtrl()
+  return letter !== undefined && !isCommand && !event.isComposing && held.replace(letter, "") === ""
+}
+
 function onKeyDown(event: KeyboardEvent): void {
+  const wasTapping = tap.key !== ""
+  tap.key = ""
   if (!isForDesktop(event)) return
   const held = heldModifiers(event)
+  const key = shortcutKey(event)
   finishPaste()
-  const isCommand = event.key === "Meta" && isCommandCtrl()
-  const isAlone = event.key in TAPS && !isCommand && held.replace(event.key === "Alt" ? "a" : "m", "") === ""
-  tap.key = isAlone && (tap.key || !event.repeat) ? event.key : ""
-  if (event.isComposing || IGNORED_KEYS.includes(event.key)) return
+  postponeEmptying()
+  if (isAlone(event, held) && (wasTapping || !event.repeat)) tap.key = event.key
+  if (event.isComposing || SILENT_KEYS.includes(key)) return
+  if (key === "Unidentified") {
+    // It may be a modifier, such as the fifth level of a layout, so it is reported only if nothing follows it.
+    if (event.keyCode !== PROCESSED) tap.key = key
+    return
+  }
+  if (LOCAL_KEY.test(key)) {
+    showHint(`The key ${key} was not sent. It acts on your own computer.`)
+    return
+  }
   awaited = typesText(event) && !isAnyLatched() ? event.key : ""
   if (awaited) return
-  const key = shortcutKey(event)
   if (!isAnyLatched() && startPaste(key, held)) return // the browser's `paste` event follows
   event.preventDefault()
   // Cmd+C only ever means "copy". So does Ctrl+Insert, whereas Ctrl+C would interrupt the program in a terminal.
@@ -95,40 +127,38 @@ function onKeyUp(event: KeyboardEvent): void {
     hasExplainedAlt = true
     notify(HIDDEN_ALT)
   }
-  const tapped = event.key === tap.key && TAPS[tap.key]
-  if (tapped) {
-    event.preventDefault() // Alt would move the focus to the browser's menu
-    act(["k", tapped, ""])
-  }
+  const tapped = event.key === tap.key ? tap.key : ""
   tap.key = ""
+  if (tapped === "Unidentified") notify(UNNAMED)
+  const [key] = TAPS[tapped] ?? []
+  if (key) {
+    event.preventDefault() // Alt would move the focus to the browser's menu
+    act(["k", key, ""])
+  }
 }
 
 function onText(event: Event): void {
   awaited = ""
+  tap.key = ""
+  postponeEmptying()
   if (!(event instanceof InputEvent && event.isComposing)) sendTyped()
   else if (isAnyLatched())
     setTimeout(commitComposition, 0) // a phone composes even the letter of a shortcut
   else showComposition()
 }
 
-/** Show the field while it holds unfinished text. An input method puts its candidates next to it. */
-function showComposition(): void {
-  keyboardField.className = typedText() ? "composition overlay" : "offstage"
-}
-
 function sendTyped(): void {
-  const typed = typedText()
-  const isDeleted = !keyboardField.value
-  keyboardField.value = PLACEHOLDER
-  showComposition()
-  if (isCharacter(typed) && isAnyLatched())
-    stroke(typed) // an on-screen keyboard reports no keys
-  else if (typed) act(["t", typed])
-  else if (isDeleted) stroke("Backspace")
+  const { erased, typed } = takeChange()
+  if (isAnyLatched() && (erased ? !typed : isCharacter(typed))) {
+    stroke(typed || "Backspace") // an on-screen keyboard reports no keys
+    return
+  }
+  for (let count = 0; count < erased; count++) act(["k", "Backspace", ""])
+  if (typed) act(["t", typed])
 }
 
 export function setUpKeyboard(): void {
-  keyboardField.value = PLACEHOLDER
+  emptyField()
   document.addEventListener("keydown", onKeyDown, true)
   keyboardField.addEventListener("keyup", onKeyUp)
   for (const type of ["input", "compositionend"]) keyboardField.addEventListener(type, onText)

@@ -9,7 +9,7 @@ const commandToggle = element("command", HTMLInputElement)
 const latchButtons = [...document.querySelectorAll<HTMLElement>("[data-modifier]")]
 const latched = new Set<string>()
 
-/** The modifier that is down, as long as nothing else has happened. Alt and Super do something on their own. */
+/** The modifier that is down, as long as nothing else has happened. Alt, Shift and Super do something on their own. */
 export const tap = { key: "" }
 
 export const isAnyLatched = (): boolean => latched.size > 0

@@ -35,6 +35,17 @@ const GROUPS: Record<string, Key[]> = {
     ["Print Screen", "Print"],
     ["Ctrl+Alt+Delete", "Delete", "ca"],
   ],
+  "method-keys": [
+    ["Shift alone", "Shift_L"],
+    ["Shift+Space", " ", "s"],
+    ["Ctrl+Space", " ", "c"],
+    ["Super+Space", " ", "m"],
+    ["Hangul", "HangulMode"],
+    ["Hanja", "HanjaMode"],
+    ["Zenkaku/Hankaku", "ZenkakuHankaku"],
+    ["Henkan", "Convert"],
+    ["Muhenkan", "NonConvert"],
+  ],
 }
 
 /** Leave the focus in the typing field, without which a phone closes its keyboard. */
