@@ -4,7 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from pipeline.sources.x11.covered_windows import RedactionRules, WindowProperties, WindowRole, covered_windows
+from pipeline.sources.x11.covered_windows import (
+    INDICATOR_CLASS,
+    RedactionRules,
+    WindowProperties,
+    WindowRole,
+    covered_windows,
+)
 
 BANK, NEWS, EDITOR, LEADER, POPUP, SUBMENU = range(1, 7)
 BROWSER, OTHER, HELPER = (frozenset({("connection", number)}) for number in range(3))
@@ -36,6 +42,7 @@ NAMED = frozenset({"browser"})
         (WindowProperties(WindowRole.DIALOG, NAMED, program=BROWSER, owner=POPUP), True),
         (WindowProperties(WindowRole.MENU, NAMED, program=HELPER, opened_over=BANK), True),
         (WindowProperties(WindowRole.MENU, NAMED, program=HELPER, opened_over=NEWS), False),
+        (WindowProperties(WindowRole.MENU, NAMED | {INDICATOR_CLASS}, program=HELPER, opened_over=BANK), False),
         (WindowProperties(WindowRole.MAIN, NAMED, program=BROWSER), False),
     ],
 )

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from node.sharing.indicator import DesktopView, Question, view
+from node.sharing.indicator.owner_desktop import ENDED
 from node.sharing.indicator.view import CONFIRMATION, REQUEST, Choices
 from node.virtual_desktops.x_server import virtual_display
 from tests.system.indicator import click_button, owner_desktop
@@ -69,6 +70,24 @@ async def test_stopping_closes_the_notification(tmp_path: Path, monkeypatch: pyt
             desktop.show(asking(1, "Allow?"))
             await until_displayed(1)
         await until_displayed(0)
+
+
+async def test_news_is_shown_beside_the_indicator_and_can_stop_the_session(tmp_path, monkeypatch):
+    """A screen reader reads notifications, but not the indicator."""
+    async with (
+        virtual_display(800, 600) as display,
+        private_bus(tmp_path, monkeypatch),
+        dunst(display, tmp_path) as log,
+    ):
+        async with owner_desktop(display) as (desktop, calls):
+            desktop.show(DesktopView((), None, "", stays=True))
+            assert desktop.has_indicator
+            desktop.announce_recording("It has begun.")
+            await awaited("notification", lambda: "Stop recording" in log.read_text().partition("It has begun.")[2])
+            await click_notification(display)
+            await calls.expect("stop")
+        await awaited("last notification", lambda: ENDED in log.read_text())
+        await until_displayed(1)
 
 
 async def test_indicator_works_without_notification_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

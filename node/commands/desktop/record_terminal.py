@@ -233,7 +233,7 @@ async def _indicate(recorder: Recorder, name: str, console: Console) -> None:
                     "this desktop shows no indicator (on Wayland it needs Xwayland and DISPLAY): stop the recording "
                     "with Ctrl-C or in the web UI"
                 )
-            desktop.announce("recording", "Lucid is recording this screen.")
+            desktop.announce_recording("Lucid is recording this screen.")
 
 
 async def _signals(recorder: Recorder, scope: trio.CancelScope, console: Console) -> None:

@@ -53,6 +53,12 @@ _Subject = tuple[NodeId, Right | None]
 """What a question is about: a guest's request for a right, or without one the guest's admission."""
 
 
+def _called(guest: Guest | ListedGuest) -> str:
+    """Name a guest for someone who may be listening, to whom an ID at the start says nothing."""
+    short = guest.node.hex()[:12]
+    return f"“{guest.name}” (unverified, {short})" if guest.name else short
+
+
 class OwnerView:
     """The indicator, the notifications, the markers and the hotkey of one session.
 
@@ -125,39 +131,39 @@ class OwnerView:
     # ------------------------------------------------------------------ news and pointers
 
     async def _announce_changes(self) -> None:
-        """Announce who connects and disconnects, second uses of links, and the offered link, until cancelled."""
+        """Announce the recording, who comes and goes, second uses of links, and the offered link, until cancelled."""
         before, reused, offered = dict[NodeId, Guest](), 0, ""
-        was_waiting = self._orders.awaits_guest
+        was_waiting = True
         while True:
             now = {guest.node: guest for guest in self._shared.guests}
-            news = [f"{guest.title} has connected." for node, guest in now.items() if node not in before]
-            news += [f"{guest.title} has disconnected." for node, guest in before.items() if node not in now]
+            news = [f"{_called(guest)} has connected." for node, guest in now.items() if node not in before]
+            news += [f"{_called(guest)} has disconnected." for node, guest in before.items() if node not in now]
             if news:
                 self._desktop.announce("guests", " ".join(news))
             if was_waiting and not self._orders.awaits_guest:
-                self._desktop.announce("recording", "Lucid is recording this session from now on.")
+                self._desktop.announce_recording("Lucid is recording this session from now on.")
             was_waiting = self._orders.awaits_guest
             if self._shared.reused > reused:
-                self._desktop.announce("reused", REUSED, is_urgent=True)
+                self._desktop.announce("reused", REUSED)
             if (offer := " ".join(self._offer.describe()[0]) if self._offer else "") not in {"", offered}:
                 self._desktop.announce("link", offer)
             before, reused, offered = now, self._shared.reused, offer
             await self._shared.changed.wait()
 
     async def _announce_outages(self) -> None:
-        """Announce the start and the end of each outage of the link, unless the indicator shows it, until cancelled."""
+        """Announce the start and the end of each outage of the link, until cancelled."""
         while True:
             for state, text in (AddressState.UNREACHABLE, UNREACHABLE), (AddressState.REACHABLE, REACHABLE):
                 while not self._is_link(state):
                     await self._shared.changed.wait()
-                self._desktop.announce("reachability", text, is_urgent=not self.view().is_visible)
+                self._desktop.announce("reachability", text)
 
     def _is_link(self, state: AddressState) -> bool:
         return self._shared.reachability is not None and self._shared.reachability.state is state
 
     def _announce_chat(self, guest: Guest, text: str) -> None:
         advice = REPLY_IN_WEB_UI if self._orders.open_chat else REPLY_BY_COMMAND
-        self._desktop.announce("chat", f"{guest.title} writes: {text} ({advice})")
+        self._desktop.announce("chat", f"{_called(guest)} writes: {text} ({advice})")
         self._desktop.show(self.view())
 
     async def _follow_pointers(self) -> None:
@@ -235,7 +241,7 @@ class OwnerView:
         is_blocking = subject == self._blocking
         if right is not None:
             key = -self._shared.grants.asked[node, right]
-            return Question(key, f"{guest.title} asks for: {right}. Allow it?", REQUEST, is_blocking)
+            return Question(key, f"{_called(guest)} asks for: {right}. Allow it?", REQUEST, is_blocking)
         offered = {"refuse", *self._levels(guest)}
         # The notification about a second use is held back while this one is open, which is when it matters.
         text = f"{guest.question}. {REUSED}" if guest.is_contested else guest.question
@@ -309,7 +315,7 @@ class OwnerView:
         elif decision != "refuse":
             self._submit(order._replace(do="admit", level=Level(decision)))
         elif could_be_a_guest:
-            text = f"Refuse {self._shared.guest_list.find(order.node).title}?"
+            text = f"Refuse {_called(self._shared.guest_list.find(order.node))}?"
             order = HostCommand("refuse", node=order.node)
             self._send.send_nowait(partial(self._orders.confirmations.open, order, text))
         else:

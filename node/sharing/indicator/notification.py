@@ -1,6 +1,6 @@
 """Shows questions and news as desktop notifications. Source: the Desktop Notifications Specification 1.2."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -26,24 +26,33 @@ RECORDING_TITLE: Final = "Lucid: screen recording"
 DISMISSED: Final = 2
 """The reason for which a notification closes when the user dismisses it."""
 CLEANUP_S: Final = 2.0
+STOP: Final = ("stop", "Stop recording")
 
 
 class Announcements:
-    """Notifications without buttons. Each topic has one, so that a guest cannot flood the desktop."""
+    """Notifications of news, with a Stop button. Each topic has one, so that a guest cannot flood the desktop.
 
-    def __init__(self) -> None:
+    They are shown beside the indicator too, because a screen reader cannot read that.
+    """
+
+    def __init__(self, on_stop: Callable[[], None]) -> None:
+        self._on_stop = on_stop
         self._waiting = dict[str, tuple[str, str]]()
-        self._added = trio.Event()
+        self._idle = trio.CancelScope()
+        self._shown = dict[str, Any]()
+        """The server's reply for each topic."""
 
     def add(self, topic: str, title: str, text: str) -> None:
         """Set the text of a topic, which `show` then displays."""
         self._waiting[topic] = title, text
-        self._added.set()
+        self._idle.cancel()
 
     async def show(self) -> None:
         """Show the announcements until cancelled, and then close them. Without a server they are dropped."""
         while True:
-            await self._wait()
+            if not self._waiting:
+                with trio.CancelScope() as self._idle:
+                    await trio.sleep_forever()
             if (bus := await connect_bus()) is not None:
                 async with bus:  # GNOME can remove notifications when their sender disconnects
                     with suppress(*BUS_FAILURES):
@@ -51,25 +60,37 @@ class Announcements:
             self._waiting.clear()
 
     async def _show_on(self, bus: Any) -> None:
+        await _listen(bus)
         capabilities = await server_capabilities(bus)
-        shown = dict[str, Any]()
         try:
             while True:
-                await self._wait()
+                if not self._waiting:
+                    with trio.CancelScope() as self._idle:
+                        while True:
+                            self._on_signal(await bus.receive())
+                await trio.lowlevel.checkpoint()
                 topic = next(iter(self._waiting))
                 title, text = self._waiting.pop(topic)
-                replaces = shown[topic].body[0] if topic in shown else 0
+                replaces = self._shown[topic].body[0] if topic in self._shown else 0
+                call = _news(title, text, capabilities, STOP, replaces)
                 with trio.CancelScope(shield=True):
-                    shown[topic] = await call_bus(bus, _notification(title, text, capabilities, (), replaces))
+                    self._shown[topic] = await call_bus(bus, call, self._on_signal)
         finally:
-            for reply in shown.values():
-                await _close(bus, reply)
+            while self._shown:
+                await _close(bus, self._shown.popitem()[1])
 
-    async def _wait(self) -> None:
-        while not self._waiting:
-            self._added = trio.Event()
-            await self._added.wait()
-        await trio.lowlevel.checkpoint()
+    def _on_signal(self, message: Any) -> None:
+        for reply in self._shown.values():
+            if _signal_of(reply, "ActionInvoked").matches(message) and message.body == (reply.body[0], STOP[0]):
+                self._on_stop()
+
+
+async def announce_end(title: str, text: str) -> None:
+    """Show a notification that outlasts the session. It works while the task is cancelled, and gives up soon."""
+    with trio.move_on_after(CLEANUP_S, shield=True), suppress(*BUS_FAILURES):
+        if (bus := await connect_bus()) is not None:
+            async with bus:
+                await call_bus(bus, _news(title, text, await server_capabilities(bus)))
 
 
 async def notify(question: Question, on_decision: Callable[[Decision], None], title: str = TITLE) -> None:
@@ -79,7 +100,7 @@ async def notify(question: Question, on_decision: Callable[[Decision], None], ti
     decision = None
     async with bus:
         with suppress(*BUS_FAILURES):
-            await call_bus(bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE).serialise()))
+            await _listen(bus)
             capabilities = await server_capabilities(bus)
             while decision is None:
                 decision = await _ask(bus, question, capabilities, title)
@@ -90,11 +111,10 @@ async def notify(question: Question, on_decision: Callable[[Decision], None], ti
 async def _ask(bus: Any, question: Question, capabilities: list[str], title: str) -> Decision | None:
     """Show one notification. Return None if the owner's answer came too early to count, which also closes it."""
     with trio.CancelScope(shield=True):  # a cancellation before the reply would leave the notification open
-        reply = await call_bus(bus, _notification(title, question.text, capabilities, question.choices))
-    (number,), server = reply.body, reply.header.fields[HeaderFields.sender]
+        reply = await call_bus(bus, _question(title, question.text, capabilities, question.choices))
+    (number,) = reply.body
     arms_at = trio.current_time() + rules.ARMING_S
-    invoked = MatchRule(type="signal", sender=server, interface=SERVICE, member="ActionInvoked")
-    closed = MatchRule(type="signal", sender=server, interface=SERVICE, member="NotificationClosed")
+    invoked, closed = _signal_of(reply, "ActionInvoked"), _signal_of(reply, "NotificationClosed")
     try:
         while True:
             message = await bus.receive()
@@ -107,12 +127,27 @@ async def _ask(bus: Any, question: Question, capabilities: list[str], title: str
         await _close(bus, reply)
 
 
+async def _listen(bus: Any) -> None:
+    await call_bus(bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE).serialise()))
+
+
+def _signal_of(reply: Any, member: str) -> MatchRule:
+    """Match a signal of the server that sent a reply, so that no other program can press a button."""
+    return MatchRule(type="signal", sender=reply.header.fields[HeaderFields.sender], interface=SERVICE, member=member)
+
+
 async def _close(bus: Any, reply: Any) -> None:
     with trio.move_on_after(CLEANUP_S, shield=True), suppress(*BUS_FAILURES):
         await close_notification(bus, reply)
 
 
-def _notification(title: str, text: str, capabilities: list[str], choices: Choices, replaces: int = 0) -> Any:
+def _news(title: str, text: str, capabilities: list[str], actions: Sequence[str] = (), replaces: int = 0) -> Any:
+    return notify_call(
+        title, plain_text(text), capabilities, application=APPLICATION, actions=actions, replaces=replaces
+    )
+
+
+def _question(title: str, text: str, capabilities: list[str], choices: Choices) -> Any:
     # Many servers show only three buttons, and the last choice, which declines, must be among them.
     granting = choices[:-1]
     actions = [word for choice in (*granting[:2], *choices[-1:], *granting[2:]) for word in choice]
@@ -122,6 +157,5 @@ def _notification(title: str, text: str, capabilities: list[str], choices: Choic
         capabilities,
         application=APPLICATION,
         actions=actions,
-        replaces=replaces,
-        is_urgent=bool(choices),
+        is_urgent=True,
     )

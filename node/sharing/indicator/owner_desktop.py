@@ -10,12 +10,13 @@ from typing import Final
 import trio
 
 from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
-from node.sharing.indicator.notification import RECORDING_TITLE, TITLE, Announcements, notify
+from node.sharing.indicator.notification import RECORDING_TITLE, TITLE, Announcements, announce_end, notify
 from node.sharing.indicator.view import Action, Decision, DesktopView, Pointer, Question, SharedArea, Shortcut
 
 START_S: Final = 10.0
 STOP_S: Final = 2.0
 """How long starting and stopping wait for an X server that does not respond."""
+ENDED: Final = "The recording has ended."
 
 
 class OwnerDesktop:
@@ -49,12 +50,21 @@ class OwnerDesktop:
         """The key combination that revokes all rights, or empty if there is none. Valid once `run` has started."""
         self.has_indicator = self.has_markers = False
         """Whether the display can show the indicator, and guests' pointers. Valid once `run` has started."""
-        self._announcements = Announcements()
+        self._announcements = Announcements(on_stop)
+        self._is_recording = False
 
-    def announce(self, topic: str, text: str, *, is_urgent: bool = False) -> None:
-        """Show text as a notification if it is urgent or there is no indicator. It replaces the last on its topic."""
-        if is_urgent or not self.has_indicator:
-            self._announcements.add(topic, TITLE if self._view.is_shared else RECORDING_TITLE, text)
+    @property
+    def _title(self) -> str:
+        return TITLE if self._view.is_shared else RECORDING_TITLE
+
+    def announce(self, topic: str, text: str) -> None:
+        """Show text as a notification, which replaces the last on its topic."""
+        self._announcements.add(topic, self._title, text)
+
+    def announce_recording(self, text: str) -> None:
+        """Announce that the recording has begun. Its end is then announced when `run` ends."""
+        self._is_recording = True
+        self.announce("recording", text)
 
     def show(self, view: DesktopView) -> None:
         """Set the content of the indicator and the notifications. This never blocks, and may be called before `run`."""
@@ -81,6 +91,7 @@ class OwnerDesktop:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_display)
             nursery.start_soon(self._run_notifications)
+            nursery.start_soon(self._announce_end)
             with trio.move_on_after(START_S):
                 await self._ready.wait()
             if not self._ready.is_set():
@@ -129,6 +140,13 @@ class OwnerDesktop:
                     nursery.start_soon(self._announcements.show)
                 await self._question_changed.wait()
                 nursery.cancel_scope.cancel()
+
+    async def _announce_end(self) -> None:
+        try:
+            await trio.sleep_forever()
+        finally:
+            if self._is_recording:
+                await announce_end(self._title, ENDED)
 
     def _on_action(self, action: Action, question: Question | None) -> None:
         match action:

@@ -18,9 +18,10 @@ from node.sharing.indicator import view as rules
 from node.sharing.indicator.panel import WIDTH, PanelLayout, PanelPosition, lay_out
 from node.sharing.indicator.view import DELIBERATE, Action, DesktopView, Question
 from node.virtual_desktops.canvas import Box, Canvas, paint
+from pipeline.sources.x11.covered_windows import INDICATOR_CLASS
 from pipeline.sources.x11.monitors import is_xwayland, monitors, select_monitor
 
-WINDOW_CLASS: Final = "lucid-indicator"
+WINDOW_CLASS: Final = INDICATOR_CLASS
 
 
 class IndicatorWindow:

@@ -15,6 +15,8 @@ from typing import Final
 
 PANEL_CLASS: Final = "Tint2"
 """The panel of Lucid's virtual desktops. It shows the titles of windows, so it is covered while any of them is."""
+INDICATOR_CLASS: Final = "lucid-indicator"
+"""The owner's indicator. It is a pop-up without a program, but shows nothing of the window that had the focus."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +127,8 @@ def _inherits(hidden: RedactionRules, number: int, windows: Mapping[int, WindowP
         return False
     if covered & siblings.keys():
         return True
-    return window.is_popup and not has_program and window.opened_over in covered
+    is_input_method = window.is_popup and not has_program and INDICATOR_CLASS not in window.classes
+    return is_input_method and window.opened_over in covered
 
 
 def _has_main_owner(window: WindowProperties, windows: Mapping[int, WindowProperties]) -> bool:
