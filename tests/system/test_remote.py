@@ -13,7 +13,15 @@ from node.web.accounts import Accounts
 from pipeline.child import child
 from tests.browser import Browser, browser
 from tests.reservations import free_port
-from tests.system.accessibility import AXE, AXE_VIOLATIONS
+from tests.system.accessibility import (
+    AXE,
+    AXE_VIOLATIONS,
+    ENTER,
+    check_state_in_forced_colours,
+    focus_moves_to,
+    tab_to,
+    zoomed,
+)
 from tests.system.homes import Homes, typed
 from tests.system.programs import Program, program, wait_for_script
 from tests.system.waiting import awaited
@@ -25,6 +33,7 @@ GUEST, OWNER = 0, 1
 
 
 MAIN_TEXT = "return document.querySelector('main').innerText"
+SPOKEN = "return document.getElementById('spoken').textContent"
 
 
 async def acknowledge_frames(guest: WebSocketConnection) -> None:
@@ -40,8 +49,14 @@ async def admit(tab: Browser) -> None:
     await wait_for_script(tab, "return document.title.startsWith('(1) ')")
     await tab.says("waiting for admission")
     assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
-    await tab.press(label="Admit to watch")
-    await tab.says("Message to your guest")
+    await wait_for_script(tab, f"{SPOKEN}.startsWith('Admit ')")
+    async with zoomed(tab):
+        await tab_to(tab, "Admit to watch")
+        await tab.type(ENTER)
+        await wait_for_script(tab, "return document.activeElement.matches('.visitors h3')")
+        await wait_for_script(tab, f"{SPOKEN}.endsWith(' connected')")
+        await tab_to(tab, "Send")
+    await check_state_in_forced_colours(tab, ".switch", "aria-checked")
 
 
 async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketConnection, received: Path) -> None:
@@ -63,11 +78,14 @@ async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketC
         "307",
     ]
     assert await tab.run(AXE_VIOLATIONS) == []
-    await tab.press(label="Allow")
-    await wait_for_script(tab, "return document.getElementById('confirmation')")
+    await tab_to(tab, "Allow")
+    await tab.type(ENTER)
+    await wait_for_script(tab, "return document.activeElement.id === 'confirmation'")
     await guest.send_message(b'I[["t", "too early"]]')
     assert await tab.run(AXE_VIOLATIONS) == []
-    await tab.press(label="Confirm")
+    await tab_to(tab, "Confirm", most=1)
+    await tab.type(ENTER)
+    await wait_for_script(tab, "return document.activeElement.closest('.visitors > li')")
     await sharing.until("may use: keyboard. Other guests may use: nothing.")
     await guest.send_message(b'I[["t", "grue\\u00df\\n"]]')
     await awaited("what the guest typed", lambda: received.read_text() == "grueß\n")
@@ -117,9 +135,11 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
                 await wait_for_script(tab, "return document.getElementById('away').textContent.includes('Retrying')")
                 nursery.start_soon(daemon, trio.Event())
                 await wait_for_script(tab, "return document.getElementById('away').textContent === ''")
-                await tab.press(label="Stop sharing")
+                await tab_to(tab, "Stop sharing")
+                await tab.type(ENTER)
                 assert await sharing.wait() == 0
             await wait_for_script(tab, f"{MAIN_TEXT}.includes('No desktop is being shared')")
+            await focus_moves_to(tab, "Live now")
             assert received.read_text() == "grueß\n"
             verdict = await typed(owner, "verify", "last")
             assert (verdict["valid"], len(verdict["guests"])) == (True, 1)

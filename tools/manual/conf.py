@@ -55,10 +55,17 @@ def _unlink_source(_app: Sphinx, document: nodes.document) -> None:
         link.replace_self(link.children)
 
 
+def _make_scrolling_focusable(_app: Sphinx, _name: str, _template: str, context: dict[str, Any], _tree: object) -> None:
+    """Code and tables scroll sideways, which takes the focus if there is no mouse."""
+    if "body" in context:
+        context["body"] = re.sub(r"<(pre|table)\b", r'<\1 tabindex="0"', context["body"])
+
+
 def setup(app: Sphinx) -> dict[str, Any]:
     """Register the handlers. Sphinx treats this file as an extension."""
     app.add_lexer("record", TextLexer)  # the notation of the formats
     app.connect("source-read", _prepare_page)
     app.connect("doctree-read", _add_anchors)
     app.connect("doctree-read", _unlink_source, priority=100)
+    app.connect("html-page-context", _make_scrolling_focusable)
     return {"parallel_read_safe": True}

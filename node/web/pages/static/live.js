@@ -4,7 +4,7 @@
   const main = document.getElementById("main"), away = document.getElementById("away"), waits = document.getElementById("waits")
   const kinds = main.dataset.live.split(" ").filter(Boolean), about = main.dataset.about
   const SETTLE_MS = 400, RETRY_MS = 2000, HIDDEN_MS = 15000, POLL_MS = 2000
-  let stream = null, title = document.title, waiting = 0, busy = false, due = false, isOut = false, moved = 0
+  let stream = null, title = document.title, waiting = 0, busy = false, due = false, isOut = false, moved = 0, origin = []
 
   const say = (place, text) => { if (place.textContent !== text) place.textContent = text }
 
@@ -13,7 +13,8 @@
     field.matches("input:not([type=hidden]), textarea, select") && (field === document.activeElement ||
       (field.matches("select") ? [...field.options].some(one => one.selected !== one.defaultSelected)
         : field.value !== field.defaultValue || field.checked !== field.defaultChecked)))
-  const isKept = node => node.nodeType === 1 && (node.hasAttribute("data-stays") ||
+  // What has `data-goes` states something that must not outlast the truth, even if a form in it is in use.
+  const isKept = node => node.nodeType === 1 && !node.hasAttribute("data-goes") && (node.hasAttribute("data-stays") ||
     [...node.querySelectorAll("form"), ...(node.matches("form") ? [node] : [])].some(isUsed))
 
   // Patch a node to match the new page, except for forms that are in use.
@@ -21,7 +22,7 @@
     if (old.nodeName === "NOSCRIPT") return // text here but elements in a fetched page, so it would count as moved
     if (old.isEqualNode(now) || (old.nodeType === 1 && old.matches("form, [data-stays]") && isKept(old))) return
     if (old.nodeType !== 1) { old.data = now.data; return }
-    for (const { name } of [...old.attributes]) if (name !== "open" && !now.hasAttribute(name)) old.removeAttribute(name)
+    for (const { name } of [...old.attributes]) if (name !== "open" && name !== "tabindex" && !now.hasAttribute(name)) old.removeAttribute(name)
     for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) { old.setAttribute(name, value); moved = Date.now() }
     const known = new Map([...old.children].filter(one => one.id).map(one => [one.id, one]))
     const wanted = new Set([...now.children].map(one => one.id))
@@ -62,18 +63,50 @@
     else if (!waits.firstChild) waits.append(link)
   }
 
+  // A live region that is inserted with its content stays silent, and one with buttons is read in the wrong order.
+  const news = () => [...main.querySelectorAll("[data-news]")].map(one => one.textContent.replace(/\s+/g, " ").trim())
+
+  function speak(sentences) {
+    const spoken = document.getElementById("spoken")
+    if (sentences.length) spoken.replaceChildren(...sentences.map(text => Object.assign(document.createElement("div"), { textContent: text })))
+  }
+
+  // The focused element and its ancestors, from the inside out.
+  function focusPath() {
+    const path = []
+    for (let at = document.activeElement; main.contains(at); at = at.parentElement) path.push(at)
+    return path
+  }
+
+  function focusOn(element) {
+    if (element.tabIndex < 0) element.tabIndex = -1
+    element.focus()
+  }
+
+  // Return the focus to where it was, or else to the nearest part of the page that is left. That is never another
+  // button, which a repeated key would press.
+  function restoreFocus(path) {
+    if (path[0]?.isConnected) { focusOn(path[0]); return }
+    const part = path.find(one => one.isConnected && one.id && one.textContent.trim())
+    if (part) focusOn(part.querySelector("h1, h2, h3") ?? part)
+  }
+
   function render(text) {
     const page = new DOMParser().parseFromString(text, "text/html")
     const now = page.getElementById("main")
     title = page.title
     // A session's page gets its player when the recording ends, and the player's scripts must be loaded.
-    if (now.dataset.live === main.dataset.live) patch(main, now)
-    else location.reload()
+    if (now.dataset.live !== main.dataset.live) { location.reload(); return }
+    const path = focusPath(), before = news()
+    patch(main, now)
+    if (document.activeElement === document.body) restoreFocus(path)
+    speak(news().filter(sentence => !before.includes(sentence)))
   }
 
   // Submit a form without leaving the page, and remove the previous form's result.
   async function send(form, button) {
     const sent = new URLSearchParams(new FormData(form))
+    if (!form.closest("[data-next]")) origin = focusPath() // the answer to a confirmation returns there
     if (button?.name) sent.append(button.name, button.value)
     const answer = await fetch(form.action, { method: "POST", body: sent }).catch(() => null)
     if (answer && new URL(answer.url).pathname === "/login") { location.assign(`/login?next=${encodeURIComponent(location.pathname)}`); return }
@@ -86,9 +119,12 @@
     } else {
       const undone = Object.assign(document.createElement("p"), { id: "refusal", className: "refusal notice", textContent: away.dataset.undone })
       undone.setAttribute("role", "alert")
-      undone.dataset.stays = ""
+      undone.dataset.stays = undone.dataset.next = ""
       main.prepend(undone)
     }
+    const next = main.querySelector(":scope > [data-next]")
+    if (next) focusOn(next)
+    else if (document.activeElement === document.body) restoreFocus(origin)
   }
 
   async function refresh() {
