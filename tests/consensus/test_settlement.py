@@ -12,7 +12,7 @@ from consensus.members.report import pack_statements, witnesses
 from consensus.members.roster import Decision
 from consensus.members.statements import statement_rule
 from consensus.members.tally import Credit, Work
-from consensus.params import MAINNET, RULES_3, RULES_4, settled_epochs
+from consensus.params import ACTIVE_EPOCHS, MAINNET, RULES_3, RULES_4, settled_epochs
 from tests.consensus.worlds import NETWORK, ChainBuilder, named
 
 ALWAYS = range(24)
@@ -184,6 +184,18 @@ def test_no_vote_is_due_in_the_epoch_in_which_a_laptop_is_switched_on():
     morning, later = (1 << (at.epoch - 1 - 24 - hour) for hour in DAY[:2])
     shares = [vote_share(replace(at, duties={laptop: Duty(0, due)}), laptop) for due in (morning, later)]
     assert shares == [1_000, 0]
+
+
+def test_votes_are_due_in_each_of_the_last_settled_epochs_and_in_no_earlier_one():
+    club = Hours(*[(1_000, ALWAYS)] * 3)
+    at, node = club.run(60).recent[-1], club.nodes[0]
+    oldest = at.epoch - 1 - at.tally.epochs[-ACTIVE_EPOCHS].epoch
+    shares = [vote_share(replace(at, duties={node: Duty(0, 1 << age)}), node) for age in (oldest, oldest + 1)]
+    assert shares == [0, 1_000]
+
+
+def test_includer_of_tiny_reports_gets_no_entry():
+    assert Hours(*[(63, ALWAYS)] * 3).run(30).recent[-1].tally.epochs[-1].get(INCLUDER) is None
 
 
 def test_earlier_rules_hold_a_laptops_nights_against_it():

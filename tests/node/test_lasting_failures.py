@@ -53,8 +53,8 @@ ELSEWHERE = {
     "the updater's timer does the same work within minutes": "update.boot_start",
     "`doctor` reports the outdated unit, and the updater tries again": "update.units",
     "a peer is at fault": (
-        "chain.double chain.refused frame.rejected index.page_missing peer.banned replica.rejected revision.unchecked "
-        "session.missing"
+        "chain.double chain.refused frame.rejected index.page_missing peer.banned peer.refused replica.rejected "
+        "revision.unchecked session.missing"
     ),
 }
 """The failures that are logged by a function that reports none, under the reason why that is enough."""

@@ -23,6 +23,7 @@ WITHOUT_WASM = STANDARD | {"javascript.options.wasm": False}
 ASKING = STANDARD | {"dom.disable_beforeunload": False}
 """For `asks_before_leaving`. Any other navigation from a live viewer would block the driver."""
 RED, BLUE = (200, 40, 60), (30, 90, 220)
+PRESS, RELEASE = ["b", 1, True, ""], ["b", 1, False, ""]
 COLOUR_TOLERANCE = 9
 """Less than the error of a conversion with BT.601 in place of BT.709."""
 
@@ -163,3 +164,29 @@ async def visiting(folder, settings, kind="firefox", **options):
             nursery.start_soon(stage.files.announce)
             yield guest
             nursery.cancel_scope.cancel()
+
+
+def keys(text):
+    return [["t", character] for character in text]
+
+
+async def expect(guest, *wanted):
+    """Check what the desktop has applied apart from movements, and return and forget all of it."""
+    done = guest.stage.devices.done
+    with within(lambda: f"the desktop has applied {done} instead of {wanted}"):
+        while len(applied := [action for action in done if action[0] != "m"]) < len(wanted):
+            await trio.sleep(0.05)
+    assert applied == [*wanted]
+    guest.stage.devices.done = []
+    return done
+
+
+@asynccontextmanager
+async def working(folder, kind):
+    async with visiting(folder, STANDARD, kind) as guest:
+        guest.stage.desk.allow("paste")
+        await guest.window.page.show(guest.stage.link().text())
+        await guest.agree()
+        await guest.window.click("canvas")
+        await expect(guest, PRESS, RELEASE)
+        yield guest

@@ -1,18 +1,17 @@
 """Stalls, losses and pastes, with real keys and clicks in a browser window and a real desktop behind the link."""
 
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import contextmanager
 
 import pytest
 import trio
 from PIL import Image
 
 from node.sharing.links.gateway_connections import GatewayConnection
-from tests.system.link_guest import LIVE, STANDARD, visiting
-from tests.system.waiting import awaited, within
+from tests.system.link_guest import LIVE, PRESS, RELEASE, expect, keys, working
+from tests.system.waiting import awaited
 from tests.windowed import BROWSERS, set_key_repeat
 
 pytestmark = pytest.mark.system
-PRESS, RELEASE = ["b", 1, True, ""], ["b", 1, False, ""]
 PASTE_KEY = [["k", "v", "c"], "waited"]
 CAN_CONTINUE = "$('continue').getAttribute('aria-disabled') === 'false'"
 
@@ -48,21 +47,6 @@ class Network:
         self._flowing.set()
 
 
-def keys(text):
-    return [["t", character] for character in text]
-
-
-async def expect(guest, *wanted):
-    """Check what the desktop has applied apart from movements, and return and forget all of it."""
-    done = guest.stage.devices.done
-    with within(lambda: f"the desktop has applied {done} instead of {wanted}"):
-        while len(applied := [action for action in done if action[0] != "m"]) < len(wanted):
-            await trio.sleep(0.05)
-    assert applied == [*wanted]
-    guest.stage.devices.done = []
-    return done
-
-
 async def copy(window, content, kind="UTF8_STRING"):
     command = ["xclip", "-display", window.display, "-selection", "clipboard", "-t", kind]  # exits with the display
 
@@ -73,17 +57,6 @@ async def copy(window, content, kind="UTF8_STRING"):
     await trio.run_process(command, stdin=content)
     await awaited("copy", is_copied)  # xclip returns before it owns the clipboard
     await window.xdotool("sleep", 0.5)  # browsers are notified asynchronously
-
-
-@asynccontextmanager
-async def working(folder, kind):
-    async with visiting(folder, STANDARD, kind) as guest:
-        guest.stage.desk.allow("paste")
-        await guest.window.page.show(guest.stage.link().text())
-        await guest.agree()
-        await guest.window.click("canvas")
-        await expect(guest, PRESS, RELEASE)
-        yield guest
 
 
 async def check_stall_loses_nothing(guest, network):

@@ -71,10 +71,11 @@ async def test_korean_arrives_as_it_does_in_a_plain_field(kind, name, folder, mo
 
         async def type_at(place, keys):
             await window.click(place)
-            await trio.run_process(switch, check=False, capture_stderr=True)
             await window.xdotool("sleep", 0.5, "type", "--delay", 80, keys)
 
         async def composes():
+            await window.click("#clipboard-out")
+            await trio.run_process(switch, check=False, capture_stderr=True)
             await type_at("#clipboard-out", "rk ")
             return "가" in await window.page.run(f"return {PLAIN}")
 

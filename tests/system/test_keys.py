@@ -7,7 +7,7 @@ from Xlib import XK
 
 from node.sharing.input.events import parse_actions
 from node.sharing.input.keysyms import FUNCTION_KEYS
-from tests.system.test_input_loss import PRESS, RELEASE, expect, keys, working
+from tests.system.link_guest import PRESS, RELEASE, expect, keys, working
 from tests.windowed import BROWSERS
 
 pytestmark = pytest.mark.system
