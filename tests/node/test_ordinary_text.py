@@ -59,7 +59,7 @@ def test_names_accept_ordinary_text(tmp_path):
 
 
 def test_folding_ignores_strokes_and_invisible_characters():
-    assert fold_text(f"Łódź \u200f Søren Œuvre Iğdır {PERSIAN}") == "lodz soren oeuvre igdir میخواهم"
+    assert fold_text(f"Łódź \u200f Søren Œuvre Iğdır {PERSIAN}") == "lodz soren oeuvre igdir \u0645\u064a\u062e\u0648\u0627\u0647\u0645"
 
 
 @pytest.mark.component

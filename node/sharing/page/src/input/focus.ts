@@ -80,7 +80,9 @@ function onPageClick(event: MouseEvent): void {
 
 export function setUpFocus(): void {
   document.addEventListener("click", onPageClick)
-  for (const type of ["change", "close", "cancel"]) document.addEventListener(type, reclaimSoon, true)
+  // The keyboard field reports its typed text as a change just when another control takes the focus.
+  for (const type of ["change", "close", "cancel"])
+    document.addEventListener(type, (event) => event.target === keyboardField || reclaimSoon(), true)
   keyboardField.addEventListener("focus", () => {
     isReleased = false
   })
