@@ -15,7 +15,7 @@ SEPARATE_LOCKS: Final = {
     "selkies": "tests/bench/selkies.lock",
     "manual": "tools/manual/requirements.lock",  # Sphinx, which no installed Lucid needs
 }
-CONDA_PACKAGES: Final = {"mongodb": "mongodb>=7", "xpra": "xpra=6.2.2", "go": "go-nocgo>=1.26.8", "rust": "rust>=1.88"}
+CONDA_PACKAGES: Final = {"mongodb": "mongodb>=7", "xpra": "xpra=6.2.2", "go": "go-nocgo>=1.26", "rust": "rust>=1.88"}
 PEER_BUILDS: Final = {
     "go": "go build -o {folder}/bin/go-peer .",
     "rust": "cargo install -q --locked --force --path . --root {folder} --target-dir {folder}/target",
@@ -121,7 +121,11 @@ def _build_peer(language: str) -> None:
 
     def builds() -> bool:
         path = f"{RUN / language / 'env' / 'bin'}{os.pathsep}{os.environ['PATH']}"
-        environment = os.environ | {"PATH": path, "CGO_ENABLED": "0"}
+        environment = os.environ | {
+            "PATH": path,
+            "CGO_ENABLED": "0",
+            "GOTOOLCHAIN": "auto",
+        }  # Go fetches its own update
         return bool(shutil.which(command[0], path=path)) and succeeds(*command, cwd=source, env=environment)
 
     if not builds():
