@@ -202,7 +202,9 @@ async def test_owner_and_guest_are_told_the_true_state(offline_home: Path, monke
                     await guest.send(Kind.CHAT, text)
                 await notified(desktop, f"writes: &lt;b&gt;second&lt;/b&gt; line ({REPLY_BY_COMMAND})")
                 notifications = await desktop.owner.notifications()  # without a network, one may be about the link
-                assert [shown.buttons for shown in notifications if UNREACHABLE not in shown.body] == [(), ()]
+                news = [shown for shown in notifications if UNREACHABLE not in shown.body]
+                assert [shown.buttons for shown in news] == [("Stop recording",)] * 3
+                assert any("Lucid is recording" in shown.body for shown in news)
                 await check_request_across_lock_and_dialog(desktop, share, guest)
                 await check_empty_clipboard(desktop, share, guest)
             await notified(desktop, "has disconnected.")
