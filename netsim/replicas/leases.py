@@ -185,6 +185,7 @@ def daily_limits(terms: StorageTerms, disk_chunks: int, challenge_days: int) -> 
         challenge_hours=challenge_days,
         sync_hours=2 * challenge_days,
         repair_ms=2 * challenge_days * DAY_MS,
+        space_retry_ms=DAY_MS,  # full disks stay full for years here
         quota_bytes=disk_chunks * REPLICA_BYTES,
         initial_terms=terms,
     )
