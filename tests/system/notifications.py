@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from pipeline.child import child
-from tests.system.waiting import awaited, within
+from tests.system.waiting import until_listening, within
 from tests.windowed import xdotool
 
 BUS = """<busconfig><type>session</type><listen>unix:path={}</listen><policy context="default">
@@ -32,7 +32,7 @@ async def private_bus(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIte
     (folder / "bus.conf").write_text(BUS.format(folder / "bus"))
     monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={folder / 'bus'}")
     async with child(["dbus-daemon", "--nofork", f"--config-file={folder / 'bus.conf'}"]):
-        await awaited("bus", (folder / "bus").exists)
+        await until_listening(folder / "bus")
         yield
 
 

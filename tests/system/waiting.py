@@ -1,9 +1,11 @@
 """The wait helpers for all tests. Every wait has a deadline and reports what it was waiting for."""
 
 import inspect
+import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import trio
@@ -36,6 +38,16 @@ async def awaited(
             if result:
                 return result
             await trio.sleep(pause_s)
+
+
+async def until_listening(path: Path) -> None:
+    """Wait for a Unix socket. Its file exists a moment before it accepts connections."""
+
+    def accepts() -> bool:
+        with socket.socket(socket.AF_UNIX) as probe:
+            return probe.connect_ex(str(path)) == 0
+
+    await awaited(f"listener at {path}", accepts)
 
 
 def wait_blocking(

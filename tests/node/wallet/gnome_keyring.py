@@ -11,7 +11,7 @@ import pytest
 import secretstorage
 
 from pipeline.child import Child, child
-from tests.system.waiting import awaited
+from tests.system.waiting import awaited, until_listening
 
 BUS = """<busconfig><type>session</type><listen>unix:path={0}/bus</listen><listen>unix:abstract={0}/bus</listen>
 <servicedir>{0}/services</servicedir><policy context="default">
@@ -74,6 +74,6 @@ async def private_login(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Login]
         monkeypatch.setenv("XDG_RUNTIME_DIR", f"{folder}/run")
         monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={folder}/bus")
         async with child(["dbus-daemon", "--nofork", f"--config-file={folder}/bus.conf"]):
-            await awaited("the bus", (folder / "bus").exists)
+            await until_listening(folder / "bus")
             yield Login(folder)
         assert not (folder / "prompted").exists()
