@@ -59,7 +59,8 @@ def test_names_accept_ordinary_text(tmp_path):
 
 
 def test_folding_ignores_strokes_and_invisible_characters():
-    assert fold_text(f"Łódź \u200f Søren Œuvre Iğdır {PERSIAN}") == "lodz soren oeuvre igdir \u0645\u064a\u062e\u0648\u0627\u0647\u0645"
+    with_arabic_yeh = "\u0645\u064a\u062e\u0648\u0627\u0647\u0645"
+    assert fold_text(f"Łódź \u200f Søren Œuvre Iğdır {PERSIAN}") == f"lodz soren oeuvre igdir {with_arabic_yeh}"
 
 
 @pytest.mark.component
