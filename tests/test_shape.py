@@ -119,7 +119,6 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "jeepney": (
         "pipeline/sources/portal/bus.py",
         "node/alerts/notification_bus.py",
-        "node/sharing/indicator/notification.py",
         "node/wallet/secret_service.py",
     ),
     "secretstorage": ("node/wallet/secret_service.py",),

@@ -60,6 +60,16 @@ async def server_capabilities(bus: Any) -> list[str]:
     return list((await call_bus(bus, new_method_call(SERVER, "GetCapabilities"))).body[0])
 
 
+async def listen_to_server(bus: Any) -> None:
+    """Ask the bus for the signals of notification servers. Raises one of BUS_FAILURES."""
+    await call_bus(bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE)))
+
+
+def server_signal(reply: Any, member: str | None = None) -> MatchRule:
+    """Match a signal of the server that sent a reply, so that no other program can press a button."""
+    return MatchRule(type="signal", sender=reply.header.fields[HeaderFields.sender], interface=SERVICE, member=member)
+
+
 def notify_call(
     title: str,
     text: str,
@@ -111,7 +121,7 @@ class NotificationTray:
                 self._bus, self._address = await connect_bus(address), address
                 if self._bus is None:
                     return False
-                await call_bus(self._bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE)))
+                await listen_to_server(self._bus)
             await self._update(new, on_click)
         except BUS_FAILURES:
             return False
@@ -151,8 +161,7 @@ class NotificationTray:
     def _handle(self, message: Any) -> None:
         member = message.header.fields.get(HeaderFields.member)
         for each, (reply, on_click) in list(self._open.items()):
-            server = MatchRule(type="signal", sender=reply.header.fields[HeaderFields.sender], interface=SERVICE)
-            if not server.matches(message) or message.body[:1] != reply.body:  # no other program can click
+            if not server_signal(reply).matches(message) or message.body[:1] != reply.body:
                 continue
             if member == "ActionInvoked" and on_click:
                 on_click(each.page)

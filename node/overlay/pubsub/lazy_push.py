@@ -6,9 +6,9 @@ honest links stall too. Each kept promise cancels one offence. Up to `asks_max` 
 since the first response may be lost.
 
 IHAVE goes to peers outside the mesh. If there are fewer than `lazy` of them, mesh peers receive it too. In a network of
-ten nodes all peers are in the mesh, and a frame dropped by a full send queue would otherwise never be recovered. Mesh
-peers are told of a message only once, unless there are no others, or a request or a penalty of ours is a sign of
-losses. No peer is told of a message that it has sent us.
+ten nodes all peers are in the mesh, and a frame dropped by a full send queue would otherwise never be recovered. A
+message is advertised to mesh peers only once, unless there are no other peers, or our requests or penalties indicate
+losses. It is never advertised to a peer that has sent it to us.
 
 Source: gossipsub-v1.0.md, "Gossip emission"; gossipsub-v1.1.md, "Adaptive Gossip Dissemination", "Spam Protection
 Measures".

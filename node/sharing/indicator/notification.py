@@ -5,16 +5,16 @@ from contextlib import suppress
 from typing import Any, Final
 
 import trio
-from jeepney import HeaderFields, MatchRule, message_bus
 
 from node.alerts.notification_bus import (
     BUS_FAILURES,
-    SERVICE,
     call_bus,
     close_notification,
     connect_bus,
+    listen_to_server,
     notify_call,
     server_capabilities,
+    server_signal,
 )
 from node.sharing.indicator import view as rules
 from node.sharing.indicator.view import DELIBERATE, Choices, Decision, Question, plain_text
@@ -60,7 +60,7 @@ class Announcements:
             self._waiting.clear()
 
     async def _show_on(self, bus: Any) -> None:
-        await _listen(bus)
+        await listen_to_server(bus)
         capabilities = await server_capabilities(bus)
         try:
             while True:
@@ -81,7 +81,7 @@ class Announcements:
 
     def _on_signal(self, message: Any) -> None:
         for reply in self._shown.values():
-            if _signal_of(reply, "ActionInvoked").matches(message) and message.body == (reply.body[0], STOP[0]):
+            if server_signal(reply, "ActionInvoked").matches(message) and message.body == (reply.body[0], STOP[0]):
                 self._on_stop()
 
 
@@ -100,7 +100,7 @@ async def notify(question: Question, on_decision: Callable[[Decision], None], ti
     decision = None
     async with bus:
         with suppress(*BUS_FAILURES):
-            await _listen(bus)
+            await listen_to_server(bus)
             capabilities = await server_capabilities(bus)
             while decision is None:
                 decision = await _ask(bus, question, capabilities, title)
@@ -114,7 +114,7 @@ async def _ask(bus: Any, question: Question, capabilities: list[str], title: str
         reply = await call_bus(bus, _question(title, question.text, capabilities, question.choices))
     (number,) = reply.body
     arms_at = trio.current_time() + rules.ARMING_S
-    invoked, closed = _signal_of(reply, "ActionInvoked"), _signal_of(reply, "NotificationClosed")
+    invoked, closed = server_signal(reply, "ActionInvoked"), server_signal(reply, "NotificationClosed")
     try:
         while True:
             message = await bus.receive()
@@ -125,15 +125,6 @@ async def _ask(bus: Any, question: Question, capabilities: list[str], title: str
                     return decision if decision not in DELIBERATE or trio.current_time() >= arms_at else None
     finally:
         await _close(bus, reply)
-
-
-async def _listen(bus: Any) -> None:
-    await call_bus(bus, message_bus.AddMatch(MatchRule(type="signal", interface=SERVICE).serialise()))
-
-
-def _signal_of(reply: Any, member: str) -> MatchRule:
-    """Match a signal of the server that sent a reply, so that no other program can press a button."""
-    return MatchRule(type="signal", sender=reply.header.fields[HeaderFields.sender], interface=SERVICE, member=member)
 
 
 async def _close(bus: Any, reply: Any) -> None:
