@@ -3,11 +3,12 @@
 The web UI's script for tiles is built here too, because it shares their sources with the viewer.
 """
 
+import gzip
 import json
 import re
 import subprocess
 import tempfile
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from hashlib import sha256
 from typing import Final
 
@@ -48,6 +49,13 @@ def define_colours() -> str:
         return f"--define:COLOURS_WASM={[*module.read()]}"
 
 
+def build_worker() -> str:
+    """Return the decoder's worker. Its module is compressed first, because base64 compresses badly."""
+    (module,) = re.findall(r"base64,([A-Za-z0-9+/=]+)", (LIBRARIES / "tinyh264" / "es" / "TinyH264.js").read_text())
+    packed = b64encode(gzip.compress(b64decode(module), mtime=0)).decode()
+    return bundle_script("video/worker.ts", f'--define:DECODER_GZIP="{packed}"', define_colours()).replace(module, "")
+
+
 def build_web_tiles() -> str:
     """Return the script that draws tiles in the web UI's player and live view."""
     banner = "--banner:js=// Built from node/sharing/page/src/web by `./lucid page`."
@@ -60,8 +68,7 @@ def build_viewer() -> str:
         "style": bundle("page.css"),
         "early": bundle("link/early.ts", "--format=iife"),
         "script": bundle_script("main.ts"),
-        # Without `fetch`, tinyh264 decodes its embedded module itself, which the content security policy allows.
-        "worker": bundle_script("video/worker.ts", "--define:fetch=undefined", define_colours()),
+        "worker": build_worker(),
     }
     if any(re.search(r"</(script|style)|<!--", text, re.IGNORECASE) for text in parts.values()):
         raise ValueError("a style or a script that would end its own element")

@@ -13,7 +13,7 @@ declare module "tinyh264/es/TinyH264.js" {
     _h264bsdShutdown(storage: number): void
     _h264bsdFree(storage: number): void
   }
-  export default function load(): Promise<TinyH264>
+  export default function load(options: { wasmBinary: ArrayBuffer }): Promise<TinyH264>
 }
 
 interface FullscreenOptions {

@@ -119,4 +119,13 @@ function serve(library: TinyH264): void {
   post({ type: "ready" })
 }
 
-load().then(serve, (error) => post({ type: "failed", segment: 0, reason: String(error) }))
+/** The decoder's module in gzip and base64, which the build inserts. */
+declare const DECODER_GZIP: string
+
+async function loadDecoder(): Promise<TinyH264> {
+  const packed = new Blob([Uint8Array.from(atob(DECODER_GZIP), (character) => character.charCodeAt(0))])
+  const unpacked = packed.stream().pipeThrough(new DecompressionStream("gzip"))
+  return load({ wasmBinary: await new Response(unpacked).arrayBuffer() })
+}
+
+loadDecoder().then(serve, (error) => post({ type: "failed", segment: 0, reason: String(error) }))
