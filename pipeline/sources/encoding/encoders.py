@@ -22,26 +22,30 @@ class Encoder:
 class Search(StrEnum):
     """The settings of libx264's search for motion."""
 
-    NARROW = "me=dia:merange=4"
+    NARROW = "me=dia:merange=4:partitions=none"
     """Halves the time for a change without fine detail."""
-    NEAR = "me=umh:merange=48"
+    NEAR = "me=umh:merange=48:partitions=none"
     """Saves a seventh of the time for scrolling by up to NEAR_PIXELS. A shorter range costs up to 40 % more bytes."""
-    WIDE = "me=umh:merange=64"
+    WIDE = "me=umh:merange=64:partitions=none"
     """Finds scrolling by up to about WIDE_PIXELS."""
-    FAR = "me=umh:merange=128"
+    FAR = "me=umh:merange=128:partitions=none"
+    THOROUGH = "me=umh:merange=96:partitions=p8x8"
+    """Finds scrolling by up to FAR_PIXELS, and letters that the screen already shows (see thorough_search.py)."""
 
 
 NEAR_PIXELS: Final = 48
 WIDE_PIXELS: Final = 100
 FAR_PIXELS: Final = 128
-_FOR_DESKTOPS: Final = f"{Search.WIDE}:ipratio=0.7:scenecut=0:weightp=0"
+_AS_ULTRAFAST: Final = "8x8dct=0:no-deblock=1:subme=0:aq-mode=0"
+"""Of the preset `superfast`, only the prediction of 4×4 blocks stays. It makes a keyframe of text a tenth smaller."""
+_FOR_DESKTOPS: Final = f"{_AS_ULTRAFAST}:{Search.WIDE}:ipratio=0.7:scenecut=0:weightp=0"
 """Keyframes are slightly coarser so that they do not block a slow link for long; the next frame refines them."""
 
 ENCODERS: Final = (
     Encoder(
         "libx264",
         (
-            ("preset", "ultrafast"),
+            ("preset", "superfast"),
             ("tune", "zerolatency"),
             ("qp", "26"),  # constant quality: text is sharp immediately, even while scrolling
             ("threads", "1"),  # a second thread costs more than it gains

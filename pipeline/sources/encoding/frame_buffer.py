@@ -68,6 +68,8 @@ class Changes(NamedTuple):
     """Pixels that include those cells."""
     search: Search
     """How far the encoder should search for motion."""
+    new_cells: int
+    """How many of the cells have fine detail that was not on the screen before."""
 
 
 class FrameBuffer:
@@ -125,9 +127,10 @@ class FrameBuffer:
         elif not self._scrolled and self._smooth > _MOSTLY * np.count_nonzero(changed):
             search = Search.NARROW
         self._smooth = self._scrolled = 0
+        new_cells = int(np.count_nonzero(self._new))
         self._new[:] = False
         rects = [self._in_video(band) for band in cells.bands(changed)]
-        return Changes(changed, rects, search)
+        return Changes(changed, rects, search, new_cells)
 
     def soften_if_larger(self, size: float) -> None:
         """Remove the detail from the changes since `take_changes`, if they would take more than `size` bytes."""

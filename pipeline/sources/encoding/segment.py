@@ -12,6 +12,7 @@ from pipeline.sources.encoding.encoders import Encoder
 from pipeline.sources.encoding.ffmpeg import FfmpegEncoder
 from pipeline.sources.encoding.frame_buffer import FrameBuffer
 from pipeline.sources.encoding.library_encoder import LibraryEncoder
+from pipeline.sources.encoding.thorough_search import ThoroughSearch
 from pipeline.sources.messages import RATE_MIN, Flag, MessageKind, ScreenMessage
 from pipeline.sources.x11.viewport import Area
 from pipeline.video.boxes import ACTIVE_KEY_MS, STILL_MS, segment_header, split_access_unit
@@ -42,6 +43,7 @@ class SegmentEncoder:
         self._encoder = (FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, *self.buffer.size, fps)
         self._budget = sharpener.LIVE if is_live else sharpener.RECORDED
         self._sharpener = sharpener.Sharpener(self.buffer.pixels, self.buffer.size, self._budget)
+        self._thorough = ThoroughSearch(begun)
         self._updates = deque[tuple[int, TileUpdate]]()
         """The tile updates of the frames that are still in the encoder, with their times."""
         self._serial = 0
@@ -79,7 +81,8 @@ class SegmentEncoder:
         rate = inf if Flag.LAST in flags else rate  # a recording ends sharp
         self.buffer.soften_if_larger(rate * softening.SHARP_S or softening.CONGESTED_BYTES)
         rate = rate or RATE_MIN
-        changed, rects, search = self.buffer.take_changes()
+        changes = self.buffer.take_changes()
+        changed, rects = changes.cells, changes.rects
         self._changed_at = at if rects else self._changed_at
         spare = rate * softening.SPARE_SHARE * min(max(at - self._encoded_at, self._interval_ms), STILL_MS) / 1000
         if self.buffer.soft.any() and (sharpened := self.buffer.sharpen(spare, changed & (Flag.LAST not in flags))):
@@ -94,6 +97,7 @@ class SegmentEncoder:
         elif only_with_tiles and not rects:
             return False
         self._encoded_at = at
+        search = self._thorough.choose(changes, at) if self._is_live else changes.search
         ready = self._encoder.encode(self.buffer.frame, at - self._begun, key=key, changed=rects, search=search)
         for ms, stream in ready:
             is_key = self._send_frame(self._begun + ms, stream, flags, send)
