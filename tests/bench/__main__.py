@@ -129,6 +129,14 @@ def make_parser() -> argparse.ArgumentParser:
         "--mbit", type=_count, metavar="N", help="session, link: the link's rate in Mbit/s (default: 4)"
     )
     parser.add_argument(
+        "--new-link",
+        dest="then",
+        nargs=2,
+        type=_count,
+        metavar=("MS", "MBIT"),
+        help="session: change the link's round trip and rate just before the first key",
+    )
+    parser.add_argument(
         "--bursts",
         type=_count,
         metavar="N",

@@ -57,6 +57,10 @@ class Line:
         self._dial, self._delay, self._rate = dial, rtt_ms / 2000, mbit * 125_000
         self._jitters = jitters
 
+    def change(self, rtt_ms: int, mbit: float) -> None:
+        """Give the data that is sent from now on another delay and rate, as a change of circuit does."""
+        self._delay, self._rate = rtt_ms / 2000, mbit * 125_000
+
     async def serve(self, near: trio.SocketStream) -> None:
         """Forward one connection until either end closes it."""
         self.opened = self.opened or time.monotonic()

@@ -20,6 +20,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from itertools import dropwhile
+from math import inf
 from pathlib import Path
 from typing import Any, Final
 
@@ -97,6 +98,8 @@ class _Plan:
     bursts: int
     pictures: Path | None
     """The directory for screenshots of the viewers."""
+    later: tuple[int, float] | None = None
+    """The round trip and the rate to which the link changes when the first measurement begins."""
 
 
 def _tree(pid: int) -> list[int]:
@@ -217,6 +220,8 @@ async def _visit(
                 if not await _until(guest, 0):
                     raise NoDisplayError(f"{remote.name} shows nothing")
                 await trio.sleep(IDLE_SETTLE_S if load == "rest" else SETTLE_S)
+                if plan.later:
+                    way.change(*plan.later)
                 rows = [await measure(guest, load, own[load])]
                 if load == "rest":
                     keys = await measure(guest, "typing", own[load])
@@ -326,6 +331,7 @@ def main(
     rtts: Sequence[int] = (),
     sizes: Sequence[Size] = (),
     mbit: float | None = None,
+    then: tuple[int, float] | None = None,
     bursts: int = 1,
     jitters: bool = False,
     over_tor: bool = False,
@@ -334,16 +340,23 @@ def main(
 ) -> None:
     """Measure and print all products, or those whose name starts with an entry of `only` or `products`."""
     only = [*only, *products]
-    offered = (LUCID, RELEASE, *peers(mbit or MBIT), NOVNC, *((ENCLOSED, *OLDER_RELEASES) if only else ()))
+    offered = (
+        LUCID,
+        RELEASE,
+        *peers(min(mbit or MBIT, then[1] if then else inf)),
+        NOVNC,
+        *((ENCLOSED, *OLDER_RELEASES) if only else ()),
+    )
     names = [remote.name.lower() for remote in offered]
     if unknown := [prefix for prefix in only if not any(name.startswith(prefix.lower()) for name in names)]:
         sys.exit(f"there is no product {unknown[0]}: choose from {', '.join(names)}")
     remotes = [one for one in offered if not only or one.name.lower().startswith(tuple(map(str.lower, only)))]
     suffix = (f", {mbit:g} Mbit/s" if mbit else "") + ", jitter and stalls" * jitters
+    suffix += f", then +{then[0]} ms and {then[1]:g} Mbit/s" if then else ""
     lines: Mapping[str, Lines] = {
         f"+{rtt} ms{suffix}": partial(line, rtt_ms=rtt, mbit=mbit or MBIT, jitters=jitters) for rtt in rtts or RTTS
     }
-    plan = _Plan([WORKLOADS[workload] for workload in workloads], rounds, bursts, out)
+    plan = _Plan([WORKLOADS[workload] for workload in workloads], rounds, bursts, out, then)
     with tempfile.TemporaryDirectory(prefix="sb-") as folder:
         share_x_cookie(Path(folder))
         rows = trio.run(partial(_measure, remotes, sizes or [SIZE], lines, Path(folder), plan, over_tor=over_tor))

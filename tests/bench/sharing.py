@@ -71,6 +71,8 @@ class DecodingGuest:
                     signed = consent(session, policy, Millis(of["started"]))
                     network = Network(bytes.fromhex(of["network"]))
                     await self._send(SharingMessageKind.CONSENT, self._keys.sign("consent", network, signed))
+                case SharingMessageKind.WELCOME if "features" in json.loads(message.content):
+                    await self._send(SharingMessageKind.OPTIONS, b"[]")  # as the viewer does
                 case SharingMessageKind.EPOCH:
                     at = message.content.index(b"avcC")
                     size = int.from_bytes(message.content[at - 4 : at], "big")

@@ -82,6 +82,7 @@ def _handle_optional(desktop: SharedDesktop, guest: Guest, message: SharingMessa
     """Handle a message of one of the features that WELCOME offers."""
     match message.kind:
         case SharingMessageKind.OPTIONS if isinstance(wanted := json.loads(message.content), list):
+            guest.note_welcome_answered()
             if "delivery" in wanted:
                 guest.request_statements()
             if "chat" in wanted:

@@ -76,6 +76,7 @@ class Guest:
         self._outgoing = deque[SharingMessage]()
         self._sounds = deque[bytes](maxlen=SOUNDS_MAX)
         self._pacer = FramePacer()
+        self._welcomed_at = -inf
         self._next_keyframe = 0.0
         self._is_ending = False
         self.heard_at = trio.current_time()
@@ -191,6 +192,10 @@ class Guest:
         self._sounds.append(sound)
         self._more.set()
 
+    def note_welcome_answered(self) -> None:
+        """Take the first round trip from the answer to the welcome."""
+        self._pacer.note_answer(trio.current_time() - self._welcomed_at)
+
     def acknowledge(self, number: int) -> None:
         """Note that the viewer has acknowledged a frame."""
         self.heard_at = trio.current_time()
@@ -254,6 +259,8 @@ class Guest:
                     ended = True
                     out += self._statements(ends=True)
                 out += message.pack()
+                if message.kind is SharingMessageKind.WELCOME:
+                    self._welcomed_at = trio.current_time()
                 if message.kind is SharingMessageKind.CHAT and self.deliveries:
                     self.deliveries.add_item(trio.current_time(), tagged_box(CHAT_TAG, message.content))
             while self._sounds and not ended:

@@ -8,16 +8,14 @@ therefore sent only together with its keyframe, whose acknowledgement covers eve
 """
 
 from collections import deque
-from math import inf
 from typing import Final, NamedTuple
 
+from node.sharing.connections.link_estimate import QUEUE_S, LinkEstimate
 from pipeline.video.boxes import picture_of
 from pipeline.video.tiles import payloads
 
 BEHIND_S: Final = 0.3
 """How much longer than the best round trip a frame may be in flight before the next ones wait."""
-QUEUE_S: Final = 0.15
-"""How much more than a round trip's worth of frames may be under way before the link counts as congested."""
 LOST_S: Final = 1.5
 """The age at which waiting frames are dropped, unless that would gain nothing."""
 TILES_BYTES: Final = 4_000
@@ -28,9 +26,6 @@ HEAVY_BYTES: Final = 40_000
 """The size of a keyframe or a full-screen change. It takes longer, so the frames behind it do not count as late."""
 RATE: Final = 125_000
 """Bytes per second that any usable connection carries."""
-SAMPLE_BYTES: Final = 20_000
-"""The size from which a frame's delay says more about the link's rate than about its jitter."""
-RATE_SAMPLES: Final = 4
 
 
 class OutgoingFrame(NamedTuple):
@@ -50,14 +45,7 @@ class _Waiting(NamedTuple):
 class _InFlight(NamedTuple):
     at: float
     size: int
-
-
-class _Passage(NamedTuple):
-    """A large frame's size, and the seconds until its acknowledgement from its sending and from the previous one."""
-
-    size: int
-    since_sent: float
-    since_previous: float
+    is_probe: bool
 
 
 class FramePacer:
@@ -70,27 +58,26 @@ class FramePacer:
         self._sent_at = self._cleared_at = 0.0
         """When the last frame was sent, and when the last heavy frame was acknowledged."""
         self._key_bytes = 0
-        self._best = 9.0
-        self._mean = 0.0
-        self._spread = 0.0
-        self._acknowledged_at = 0.0
-        self._passages = deque[_Passage](maxlen=RATE_SAMPLES)
+        self._link = LinkEstimate()
 
     @property
     def round_trip_ms(self) -> int:
         """The best recent time from here to the guest's screen and back; 0 until it is known."""
-        return round(1000 * self._best) if self._mean else 0
+        return round(1000 * self._link.round_trip) if self._link.mean else 0
 
     @property
     def rate(self) -> float:
-        """The best rate at which a recent large frame has passed, in bytes per second. Infinite until one has."""
-        rates = (one.size / max(1e-6, min(one.since_sent - self._best, one.since_previous)) for one in self._passages)
-        return max(rates, default=inf)
+        """The link's rate in bytes per second; infinite until it is known."""
+        return self._link.rate
 
     @property
     def has_waiting(self) -> bool:
         """Whether frames are queued."""
         return bool(self._waiting)
+
+    def note_answer(self, took: float) -> None:
+        """Note how long the guest took to answer a message that no frame preceded."""
+        self._link.note_answer(took)
 
     def new_segment(self) -> None:
         """Note that the encoder has restarted, so the queued frames are obsolete."""
@@ -111,7 +98,7 @@ class FramePacer:
         if not self._waiting or self._is_blocked(now):
             return None
         frame = self._waiting.popleft().frame
-        self._in_flight[frame.number] = _InFlight(now, len(frame.data))
+        self._in_flight[frame.number] = _InFlight(now, len(frame.data), is_probe=self._is_probe_due)
         self._sent_at = now
         needs_epoch = self._needs_epoch
         self._needs_epoch = False
@@ -120,15 +107,9 @@ class FramePacer:
     def acknowledge(self, now: float, number: int) -> None:
         """Note that the viewer is done with this frame and all earlier ones."""
         if (sent := self._in_flight.get(number)) is not None:
-            took = now - sent.at
-            self._best = min(self._best * 1.002, took)  # creeps up to follow a connection that stays slower
-            self._mean += (took - self._mean) / 8 if self._mean else took
-            self._spread += (abs(took - self._mean) - self._spread) / 4
+            self._link.note_frame(now, now - sent.at, sent.size, is_probe=sent.is_probe)
             if sent.size > HEAVY_BYTES:
                 self._cleared_at = now
-            if sent.size >= SAMPLE_BYTES:
-                self._passages.append(_Passage(sent.size, took, now - self._acknowledged_at))
-            self._acknowledged_at = now
         self._in_flight = {later: sent for later, sent in self._in_flight.items() if later > number}
 
     def wants_keyframe(self, now: float) -> bool:
@@ -141,20 +122,37 @@ class FramePacer:
         if not self._in_flight:
             return False
         sent = next(iter(self._in_flight.values()))
-        patience = self._best + BEHIND_S + min(2 * self._spread, 1.0)  # over Tor no two round trips are alike
+        jitter = min(2 * self._link.spread, 1.0)  # over Tor no two round trips are alike
+        patience = self._link.round_trip + BEHIND_S + jitter
         patience += sent.size / RATE if sent.size > HEAVY_BYTES else 0
         return now - max(sent.at, self._cleared_at) > patience
 
     def is_congested(self, now: float) -> bool:
-        """Return whether the frames are late, and too many for the link's rate. Jitter alone is only the former."""
+        """Return whether a queue stands, or the frames are late and too many for the link. Jitter is only lateness."""
         if not self._in_flight:
             return False
-        allowed_s = self._best + QUEUE_S
+        if self._link.has_standing_queue:  # the rate may have fallen, which only large frames would show
+            return True
+        oldest = next(iter(self._in_flight.values()))
+        allowed_s = self._link.round_trip + QUEUE_S
+        if now - oldest.at <= allowed_s:
+            return False
+        rate = self.rate
+        if oldest.size > HEAVY_BYTES:  # it shows a slow link before it arrives, while a backlog can still be avoided
+            rate = min(rate, oldest.size / (now - oldest.at - self._link.round_trip))
         size = sum(sent.size for sent in self._in_flight.values()) + sum(len(one.frame.data) for one in self._waiting)
-        return now - next(iter(self._in_flight.values())).at > allowed_s and size > self.rate * allowed_s
+        return size > rate * allowed_s
+
+    @property
+    def _is_probe_due(self) -> bool:
+        return self._link.needs_probe and not any(sent.is_probe for sent in self._in_flight.values())
 
     def _is_blocked(self, now: float) -> bool:
-        return self.is_behind(now) and now - self._sent_at < RETRY_S
+        # Some decoders acknowledge a frame only when the next one arrives, so neither wait is unlimited.
+        quiet_s = now - self._sent_at
+        if self._is_probe_due and self._in_flight and quiet_s < self._link.mean + BEHIND_S:
+            return True
+        return self.is_behind(now) and quiet_s < RETRY_S
 
     def _drop_late(self, now: float) -> None:
         age = now - self._waiting[0].at if self._waiting else 0
