@@ -1,4 +1,4 @@
-"""Updates the web UI's gettext catalogues from its texts: `python -m tools.catalogues [NEW_LANGUAGE]`."""
+"""Updates the gettext catalogues of the web UI and the viewer: `python -m tools.catalogues [NEW_LANGUAGE]`."""
 
 import sys
 from io import BytesIO
@@ -15,13 +15,15 @@ from node.proofs.excerpt_plan import LIMIT_TEXTS
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
 from node.web.rendering import HERE
 from pipeline.proofs.rights import Right
+from tools.desktop_sentences import DESKTOP_SENTENCES
+from tools.viewer_texts import viewer_texts
 
 KEYWORDS = {**DEFAULT_KEYWORDS, "translatable": None}
 OUTSIDE_WEB = tuple(Path(str(module.__file__)) for module in (options, verdict, network_summary, credit))
 
 
 def extract() -> Catalog:
-    """Return a catalogue with every translatable text of the web UI."""
+    """Return a catalogue with every translatable text of the web UI and the viewer."""
     template = Catalog()
     for file in sorted(HERE.glob("*/templates/*.html")):
         for _line, message, *_ in extract_from_file("jinja2", file, options={"silent": "false"}):
@@ -37,6 +39,10 @@ def extract() -> Catalog:
             template.add(text, locations=[("rights.py", None)])
     for text in LIMIT_TEXTS.values():
         template.add(text, locations=[("excerpt_plan.py", None)])
+    for message, name in viewer_texts():
+        template.add(message, locations=[(name, None)], context="viewer")
+    for text in DESKTOP_SENTENCES:
+        template.add(text, locations=[("desktop_sentences.py", None)], context="desktop")
     return template
 
 

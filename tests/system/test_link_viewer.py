@@ -225,7 +225,7 @@ async def test_guest_is_told_when_the_owner_cannot_be_trusted(tmp_path):
         await window.page.show("about:blank")
         await window.page.show(stage.link().text())
         await window.until("$('policy').open && $('rules').innerText.includes('can be allowed: keyboard, mouse.')")
-        await window.until("$('rules').innerText.includes('goes to the archive “<b>Office”.')")
+        await window.until("$('archives').innerText.includes('goes to the archive “<b>Office”.')")
         await window.click("#decline")
         await window.until("lucid.isOver")
         await window.click("#here")

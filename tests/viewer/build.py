@@ -12,6 +12,9 @@ from base64 import b64decode, b64encode
 from hashlib import sha256
 from typing import Final
 
+from babel.messages.pofile import read_po
+
+from node.web.pages.i18n import CATALOGUES
 from pipeline.proofs.delivery import Delivery
 from pipeline.proofs.manifest import Signed
 from pipeline.proofs.policy import Policy
@@ -29,7 +32,8 @@ def bundle(entry: str, *options: str) -> str:
     """Return a source file with everything that it imports, minified."""
     command = [
         *(NODE, LIBRARIES / "esbuild" / "bin" / "esbuild", SOURCES / entry),
-        *("--bundle", "--minify", "--charset=utf8", "--legal-comments=eof", "--log-level=warning", *options),
+        *("--bundle", "--minify", "--charset=utf8", "--legal-comments=eof", "--log-level=warning"),
+        *("--define:CATALOGUES={}", *options),  # English only, unless an option defines them again
     ]
     made = subprocess.run(command, env={"NODE_PATH": str(LIBRARIES)}, check=True, stdout=subprocess.PIPE).stdout
     return re.sub(r" \(https://[^)]*\)", "", made.decode())  # strip the URLs from the libraries' licence notices
@@ -47,6 +51,19 @@ def define_colours() -> str:
         assembler = LIBRARIES / "wabt" / "bin" / "wat2wasm"
         subprocess.run([NODE, assembler, SOURCES / "video" / "colours.wat", "-o", module.name], check=True)
         return f"--define:COLOURS_WASM={[*module.read()]}"
+
+
+def define_catalogues() -> str:
+    """Return the option that gives a script the viewer's translations. Untranslated texts are left out."""
+    languages = {}
+    for file in sorted(CATALOGUES.glob("*.po")):
+        contexts = languages[file.stem] = {"viewer": list[list[str]](), "desktop": list[list[str]]()}
+        with file.open("rb") as source:
+            for message in read_po(source):
+                entry = [message.id[0], *message.string] if message.pluralizable else [message.id, message.string]
+                if message.context in contexts and all(entry):
+                    contexts[message.context].append(entry)
+    return f"--define:CATALOGUES={json.dumps(languages, ensure_ascii=False)}"
 
 
 def build_worker() -> str:
@@ -67,7 +84,7 @@ def build_viewer() -> str:
     parts = {
         "style": bundle("page.css"),
         "early": bundle("link/early.ts", "--format=iife"),
-        "script": bundle_script("main.ts"),
+        "script": bundle_script("main.ts", define_catalogues()),
         "worker": build_worker(),
     }
     if any(re.search(r"</(script|style)|<!--", text, re.IGNORECASE) for text in parts.values()):

@@ -42,7 +42,7 @@ class World {
     const clipboard = Object.assign(byId("system-clipboard"), { writeText }, this.isChromium && { onclipboardchange: 0 })
     const globals = {
       document: Object.assign(byId("document"), { getElementById: byId, body: byId("body") }),
-      navigator: { platform: "Linux", clipboard },
+      navigator: { languages: ["en"], platform: "Linux", clipboard },
       location: { pathname: "/" },
       performance: { now: () => this.now },
       sessionStorage: { getItem: (key) => this.storage.get(key), setItem: (key, text) => this.storage.set(key, text) },

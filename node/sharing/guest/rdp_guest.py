@@ -10,13 +10,13 @@ import json
 import os
 import shutil
 import sys
-from collections.abc import Sequence
 from typing import Final
 
 import trio
 
 from node.exits import CheckFailedError, CommandError
 from node.net.local_peers import peer_user
+from node.sharing.guest.conditions import Conditions
 from node.sharing.guest.viewer import DECLINED, NOTICE, Page, RightsMessage, Visit
 from node.sharing.protocol import BY_RDP, READ_BYTES, BadMessageError, SharingMessageKind
 
@@ -60,7 +60,7 @@ class RdpVisit(Visit):
             self._print(state)
         self._state = state
 
-    async def consent(self, _words: Sequence[str], _page: Page) -> None:
+    async def consent(self, _conditions: Conditions, _page: Page) -> None:
         """Ask for consent in the terminal, because an RDP client cannot show the policy."""
         self._print("Type yes if you agree.")
         answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)

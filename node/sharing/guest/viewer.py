@@ -11,7 +11,7 @@ import json
 import secrets
 import textwrap
 import webbrowser
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Final, NotRequired, Protocol, TypedDict
@@ -31,12 +31,12 @@ from node.runtime.serving import ConnectionServer
 from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
 from node.sharing.circuits.guest_bundle import GuestBundle, OpenCircuit
 from node.sharing.circuits.messages import FEATURE
+from node.sharing.guest.conditions import Conditions
 from node.sharing.guest.guest_files import FILES, GuestFiles
 from node.sharing.guest.receipt_signer import COUNTERSIGN_S, ReceiptSigner
 from node.sharing.guest.silence import SilenceLimit
 from node.sharing.guest.visit_file import NO_STATEMENTS, VisitFile
 from node.sharing.invitation import Invitation
-from node.sharing.policies.policy import describe_policy
 from node.sharing.protocol import (
     GUEST_BYTES_MAX,
     BadMessageError,
@@ -48,7 +48,7 @@ from node.sharing.view_receipts import ReceiptBudget
 from node.sharing.viewer_file import send_viewer
 from node.text.ordinary_text import clean_line
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
-from pipeline.proofs.policy import verify_policy
+from pipeline.proofs.policy import Policy, verify_policy
 
 CONNECTIONS_MAX: Final = 32
 TRY_AGAIN: Final = 1013
@@ -347,11 +347,12 @@ class Visit:
                     raise CheckFailedError(
                         "this desktop asks for a signature for another session: ask its owner for a new invitation"
                     )
-                if (words := self._conditions(terms)) and terms["policy"] != self._agreed_policy:
+                conditions = self._conditions(terms)
+                if (words := conditions.sentences()) and terms["policy"] != self._agreed_policy:
                     self.agreed = trio.Event()
                     for line in ("This desktop has a policy:", *(f"  {sentence}" for sentence in words)):
                         self._print(line)
-                    await self.consent(words, page)
+                    await self.consent(conditions, page)
                     await self.agreed.wait()
                     self._agreed_policy = terms["policy"]
                 signature = await self.sign_consent(terms)
@@ -433,25 +434,22 @@ class Visit:
         self._print(sentence)
         await page.send_message(bytes((SharingMessageKind.AGAIN,)) + json.dumps(sentence).encode())
 
-    async def consent(self, words: Sequence[str], page: Page) -> None:
+    async def consent(self, conditions: Conditions, page: Page) -> None:
         """Ask the guest to accept the policy. `agreed` is set on acceptance."""
-        await page.send_message(bytes((SharingMessageKind.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
+        await page.send_message(bytes((SharingMessageKind.TERMS,)) + conditions.for_viewer())
 
-    def _conditions(self, terms: TermsMessage) -> list[str]:
-        """Return what the guest must agree to besides the recording itself: the policy, and who else gets a copy."""
-        policy = self._policy(terms) if any(bytes.fromhex(terms["policy"])) else ()
-        names = [clean_line(str(name)) for name in terms.get("archives", ())]
-        return [*policy, *(f"A copy of the recording goes to the archive “{name}”." for name in names)]
+    def _conditions(self, terms: TermsMessage) -> Conditions:
+        policy = self._policy(terms) if any(bytes.fromhex(terms["policy"])) else None
+        return Conditions(policy, tuple(clean_line(str(name)) for name in terms.get("archives", ())))
 
-    def _policy(self, terms: TermsMessage) -> Sequence[str]:
-        """Describe the policy for the guest. Raises CheckFailedError if it is not the one that the node would sign."""
+    def _policy(self, terms: TermsMessage) -> Policy:
+        """Return the policy. Raises CheckFailedError if it is not the one that the node would sign."""
         named = bytes.fromhex(terms["policy"])
         network = Network(bytes.fromhex(terms["network"]))
         try:
-            policy = verify_policy(bytes.fromhex(terms["signed"]), named, self._invitation.host, network)
+            return verify_policy(bytes.fromhex(terms["signed"]), named, self._invitation.host, network)
         except (KeyError, ValueError, MalformedError):
             raise CheckFailedError(UNKNOWN) from None
-        return [*describe_policy(policy)]
 
     async def _leave(self, why: str, page: Page) -> None:
         """End the visit permanently."""

@@ -25,31 +25,41 @@ const MISLEADING = /[\u201c-\u201f\u202a-\u202e\u2066-\u2069]/g
 const quoted = (pattern) => JSON.stringify(pattern).replace(MISLEADING, (found) => `\\u${found.charCodeAt(0).toString(16)}`)
 const quoteAll = (patterns) => patterns.map(quoted).join(", ")
 
-function hours({ days, first, end }) {
-  const named = DAYS.filter((_, bit) => (days >> bit) & 1)
-  const overnight = end > 0 && end <= first ? " the next day" : ""
-  return `${named.length === 7 ? "every day" : named.join(" ")} ${minute(first)}–${minute(end)}${overnight}`
+function hours({ days, first, end }, _) {
+  const named = DAYS.filter((_day, bit) => (days >> bit) & 1).map((day) => _(day))
+  const times = `${named.length === 7 ? _("every day") : named.join(" ")} ${minute(first)}–${minute(end)}`
+  return end > 0 && end <= first ? _("{times} the next day", { times }) : times
 }
 
-function* sentences(policy) {
+function* sentences(policy, _, decimalMark) {
   const { rights, begin, files, no_files: never, file_bytes: maxBytes, guests, visit_s: visit, covered, applications, zones } = policy
+  const namesOf = (some) => some.map((right) => (RIGHTS.includes(right) ? _(right) : right)).join(", ")
   const others = RIGHTS.filter((right) => !rights.includes(right))
-  yield `Guests can be allowed: ${rights.join(", ") || "nothing (view only)"}.`
-  if (others.length) yield `Never allowed: ${others.join(", ")}.`
-  yield `Granted by the policy itself: ${begin.join(", ") || "nothing"}. The owner can change rights within its limits, even before a guest joins.`
+  yield _("Guests can be allowed: {rights}.", { rights: namesOf(rights) || _("nothing (view only)") })
+  if (others.length) yield _("Never allowed: {rights}.", { rights: namesOf(others) })
+  yield _("Granted by the policy itself: {rights}. The owner can change rights within its limits, even before a guest joins.", {
+    rights: namesOf(begin) || _("nothing"),
+  })
   const rules = []
-  if (files.length) rules.push(`only ${quoteAll(files)}`)
-  if (never.length) rules.push(`never ${quoteAll(never)}`)
-  if (maxBytes) rules.push(`at most ${size(maxBytes)}`)
-  if (rules.length) yield `File transfers: ${rules.join("; ")}.`
-  if (guests.length) yield `Only these nodes may connect: ${guests.map(hex).join(", ")}.`
-  if (policy.hours.length) yield `Guests may connect ${policy.hours.map(hours).join("; ")} (${policy.clock}).`
-  if (visit) yield `A visit ends after ${clock(Number(visit))}.`
-  if (covered.length) yield `Windows that are covered with stripes: ${quoteAll(covered)}.`
-  const ends = policy.ends ? "; the session ends when another one comes to the front" : ""
-  if (applications.length) yield `Only these applications are visible: ${quoteAll(applications)}${ends}.`
-  const parts = zones.map(({ x, y, width, height }) => `${width}×${height} from ${x}, ${y}`)
-  if (parts.length) yield `Areas of the screen that are covered: ${parts.join("; ")}.`
+  if (files.length) rules.push(_("only {patterns}", { patterns: quoteAll(files) }))
+  if (never.length) rules.push(_("never {patterns}", { patterns: quoteAll(never) }))
+  if (maxBytes) rules.push(_("at most {size}", { size: size(maxBytes).replace(".", decimalMark) }))
+  if (rules.length) yield _("File transfers: {rules}.", { rules: rules.join("; ") })
+  if (guests.length) yield _("Only these nodes may connect: {nodes}.", { nodes: guests.map(hex).join(", ") })
+  const times = policy.hours.map((one) => hours(one, _)).join("; ")
+  if (times) yield _("Guests may connect {times} ({zone}).", { times, zone: policy.clock })
+  if (visit) yield _("A visit ends after {duration}.", { duration: clock(Number(visit)) })
+  if (covered.length) yield _("Windows that are covered with stripes: {patterns}.", { patterns: quoteAll(covered) })
+  const patterns = quoteAll(applications)
+  if (patterns && policy.ends)
+    yield _("Only these applications are visible: {patterns}; the session ends when another one comes to the front.", { patterns })
+  else if (patterns) yield _("Only these applications are visible: {patterns}.", { patterns })
+  const areas = zones.map((zone) => _("{width}×{height} from {x}, {y}", zone)).join("; ")
+  if (areas) yield _("Areas of the screen that are covered: {areas}.", { areas })
 }
 
-export const describePolicy = (policy) => [...sentences(policy)].map((sentence) => sentence.trim().replace(/\s+/g, " "))
+const inEnglish = (text, values = {}) => text.replace(/\{(\w+)\}/g, (_placeholder, name) => values[name])
+
+/** `translate` takes an English text and the values of its placeholders. The viewer passes one for its guest's language. */
+export const describePolicy = (policy, translate = inEnglish, decimalMark = ".") =>
+  [...sentences(policy, translate, decimalMark)].map((sentence) => sentence.trim().replace(/\s+/g, " "))

@@ -22,8 +22,9 @@ async def test_the_guest_sees_the_name_of_the_archive_before_the_node_signs():
         message = SharingMessage(SharingMessageKind.TERMS, json.dumps(notice).encode())
         nursery.start_soon(visit._from_desktop, message, page, None)
         await trio.testing.wait_all_tasks_blocked()
-        (sentence,) = json.loads(page.send_message.call_args.args[0][1:])
-        assert "goes to the archive “Office" in sentence
+        (name,) = json.loads(page.send_message.call_args.args[0][1:])["archives"]
+        assert name.startswith("Office")
+        assert f"goes to the archive “{name}”" in printed[-1]
         assert "\x1b" not in "".join(printed)
         assert not visit.sign_consent.called
         visit.agreed.set()

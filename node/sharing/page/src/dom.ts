@@ -1,4 +1,5 @@
 // Typed access to the elements of page.html. Text from the desktop enters the page only as text nodes.
+import { partsOf, unmarked } from "./language/english-parts.ts"
 
 /** Return the element with this id, which must have the given type. */
 export function element<T extends HTMLElement>(id: string, type: new () => T): T {
@@ -22,7 +23,14 @@ export function create<Tag extends keyof HTMLElementTagNameMap>(
 
 /** Set an element's text unless it is unchanged, because screen readers announce every assignment. */
 export function setText(id: string, text: string): void {
-  if (byId(id).textContent !== text) byId(id).textContent = text
+  if (byId(id).textContent !== unmarked(text)) showText(byId(id), text)
+}
+
+/** Replace an element's content with a text, and tell screen readers which parts of it are English. */
+export function showText(target: HTMLElement, text: string): void {
+  const parts = partsOf(text)
+  if (parts.length === 1) target.textContent = text
+  else target.replaceChildren(...parts.map((part, at) => (at % 2 ? create("span", { lang: "en" }, part) : part)))
 }
 
 export function setVisible(id: string, isVisible: boolean): void {

@@ -3,6 +3,7 @@
 //   connect      served by the guest's own node at http://127.0.0.1:PORT/TOKEN/
 //   link         served by the owner's gateway at http://ONION/#FRAGMENT, or at http://ONION/access#FRAGMENT
 //   standalone   opened as a file, and given a link by the guest
+
 import { setUpCopy } from "./clipboard/copy.ts"
 import { setUpPaste } from "./clipboard/paste.ts"
 import { setUpClipboardSource } from "./clipboard/source.ts"
@@ -21,6 +22,8 @@ import { setUpModifiers } from "./input/modifiers.ts"
 import { setUpMouse } from "./input/mouse.ts"
 import { setUpPointer } from "./input/pointer.ts"
 import { setUpPointing } from "./input/pointing.ts"
+import { _ } from "./language/catalogue.ts"
+import { translatePage } from "./language/static-texts.ts"
 import { parseLink } from "./link/address.ts"
 import { LinkRoute } from "./link/link-route.ts"
 import { setUpDeviceOffer, signIn } from "./link/sign-in.ts"
@@ -63,22 +66,26 @@ async function chooseRoute(): Promise<Route> {
 }
 
 async function main(): Promise<void> {
+  translatePage()
   for (const setUp of PARTS) setUp()
   addEventListener("hashchange", () => location.reload()) // the guest has entered another link
-  showCard("Connecting…", "")
+  showCard(_("Connecting…"), "")
   // The first message uses up a link, and changing the security level restarts Tor Browser, so this comes first.
   const [canDecode] = await Promise.all([findDecoder(), loadHash()])
   if (!canDecode) {
-    showCard("This browser cannot show the desktop", "It blocks or lacks every video decoder that the viewer can use")
+    showCard(
+      _("This browser cannot show the desktop"),
+      _("It blocks or lacks every video decoder that the viewer can use"),
+    )
     setVisible("advice", true)
     return
   }
   for (const id of ["consent-slow", "slow"]) setVisible(id, decoderName() === "Media Source")
   const route = await chooseRoute()
-  showCard("Connecting…", "")
-  setStatus("connecting")
+  showCard(_("Connecting…"), "")
+  setStatus(_("connecting"))
   setVisible("toolbar", true)
   startVisit(route)
 }
 
-main().catch((error) => showCard("Cannot open the desktop", messageOf(error)))
+main().catch((error) => showCard(_("Cannot open the desktop"), messageOf(error)))

@@ -1,5 +1,7 @@
 // The three places for messages: the status line, a note in its place, and a card in place of the picture.
+
 import { byId, onClick, setText, setVisible } from "./dom.ts"
+import { capitalised, unmarked } from "./language/english-parts.ts"
 
 const NOTE_MS = 20_000
 const HINT_MS = 10_000
@@ -11,7 +13,7 @@ function showInStatusLine(message: string, isHint = false): void {
   clearTimeout(hintTimer)
   byId("messages").classList.toggle("hinting", isHint)
   setText("state", message)
-  byId("state").title = message
+  byId("state").title = unmarked(message)
 }
 
 /** Show the state of the visit, which stays until the next one. */
@@ -36,16 +38,20 @@ export function notify(message: string, stays = false): void {
 }
 
 export const isNoteShown = (message: string): boolean =>
-  !byId("note").hidden && byId("note-text").textContent === message
+  !byId("note").hidden && byId("note-text").textContent === unmarked(message)
 
 export function dismissNote(): void {
   setVisible("note", false)
 }
 
-/** Show a card. Messages from the desktop are in lower case without a final period, so they are made a sentence. */
+/** Make a sentence of a message that is in lower case without a final period, as those of the desktop are. */
+export function asSentence(message: string): string {
+  return capitalised(message) + (/[^.]$/.test(unmarked(message)) ? "." : "")
+}
+
 export function showCard(title: string, message: string): void {
   setText("card-title", title)
-  setText("card-text", message.charAt(0).toUpperCase() + message.slice(1) + (/[^.]$/.test(message) ? "." : ""))
+  setText("card-text", asSentence(message))
   setVisible("card", true)
 }
 

@@ -1,9 +1,12 @@
 // Typed access to the records, hashes and signatures that the viewer shares with the auditor's page.
+
 import { encode } from "../../../../pipeline/proofs/page/cbor.mjs"
 import { describePolicy } from "../../../../pipeline/proofs/page/policy.mjs"
 import { pack, unpack } from "../../../../pipeline/proofs/page/records.mjs"
 import { digest, hasher, signedBy } from "../../../../pipeline/proofs/page/signing.mjs"
 import { type Bytes, same } from "./bytes.ts"
+import { _ } from "./language/catalogue.ts"
+import { DECIMAL_MARK } from "./language/formats.ts"
 
 /** The desktop's owner and session, which every signature refers to. */
 export interface Session {
@@ -57,7 +60,7 @@ export function isSignedByOwner(of: Session, domain: string, message: Bytes, sig
 
 function openSigned(of: Session, domain: string, signed: Bytes): Bytes {
   const { body, signature } = unpack("Signed", signed) as Signed
-  if (!isSignedByOwner(of, domain, body, signature)) throw new Error("the owner's signature is wrong")
+  if (!isSignedByOwner(of, domain, body, signature)) throw new Error(_("the owner's signature is wrong"))
   return body
 }
 
@@ -66,12 +69,15 @@ export function openDelivery(of: Session, signed: Bytes): Delivery {
   return unpack("Delivery", openSigned(of, "delivery", signed)) as Delivery
 }
 
-/** Describe a policy in sentences. Throws unless the owner has signed it and its digest is `named`. */
-export function openPolicy(of: Session, signed: Bytes, named: Bytes): string[] {
+/** Return an encoded policy. Throws unless the owner has signed it and its digest is `named`. */
+export function openPolicy(of: Session, signed: Bytes, named: Bytes): Bytes {
   const body = openSigned(of, "policy", signed)
-  if (!same(digest("policy", of.network, body), named)) throw new Error("the policy is not that of the session")
-  return describePolicy(unpack("Policy", body))
+  if (!same(digest("policy", of.network, body), named)) throw new Error(_("the policy is not that of the session"))
+  return body
 }
+
+/** Describe an encoded policy in the guest's language, with the sentences that `verify` prints in English. */
+export const policySentences = (policy: Bytes): string[] => describePolicy(unpack("Policy", policy), _, DECIMAL_MARK)
 
 export const receiptMessage = (seen: SeenFrames): Bytes => pack("SeenFrames", seen)
 export const consentMessage = (session: Bytes, policy: Bytes, started: number): Bytes =>

@@ -1,6 +1,8 @@
 // Puts what was copied on the desktop on the guest's clipboard.
-import { formatSize } from "../bytes.ts"
+
 import { byId, element, onClick, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { formatSize } from "../language/formats.ts"
 import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
@@ -21,7 +23,11 @@ function onText(text: string): void {
 async function onImage({ most }: { most?: number }): Promise<void> {
   const isNewest = noteDesktopCopy()
   if (most) {
-    showHint(`the content copied on the remote desktop is larger than ${formatSize(most)} and was not transferred`)
+    showHint(
+      _("the content copied on the remote desktop is larger than {size} and was not transferred", {
+        size: formatSize(most),
+      }),
+    )
     return
   }
   const response = await fetch(`${currentRoute().filesUrl}picture.png?as=${encodeURIComponent('"image/png"')}`)
@@ -54,11 +60,11 @@ async function writeOrOffer(write: () => Promise<void>, isNewest: boolean): Prom
 }
 
 function copyFromPanel(): void {
-  if (!copiedText.value) showHint("there is nothing to copy: no text has arrived from the desktop")
+  if (!copiedText.value) showHint(_("there is nothing to copy: no text has arrived from the desktop"))
   else
     writeText(copiedText.value).then(
-      () => showHint("copied the text to this computer's clipboard"),
-      () => showHint("the browser does not allow copying: select the text and copy it yourself"),
+      () => showHint(_("copied the text to this computer's clipboard")),
+      () => showHint(_("the browser does not allow copying: select the text and copy it yourself")),
     )
 }
 

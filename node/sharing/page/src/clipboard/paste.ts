@@ -1,25 +1,31 @@
 // Sends the guest's clipboard to the desktop: text, an image or files.
-import { formatSize, utf8 } from "../bytes.ts"
+
+import { utf8 } from "../bytes.ts"
 import { element, keyboardField, onClick } from "../dom.ts"
 import type { Progress } from "../files/transfer-row.ts"
 import { type UploadOptions, uploadFiles } from "../files/uploads.ts"
 import { addPaste } from "../input/actions.ts"
 import { sequence } from "../input/delivery.ts"
 import type { PasteOutcome, PendingPaste } from "../input/sequence.ts"
+import { _ } from "../language/catalogue.ts"
+import { formatSize } from "../language/formats.ts"
 import { showHint } from "../notices.ts"
 import type { InputAction } from "../visit/protocol.ts"
 import { may, visit } from "../visit/state.ts"
 import { askToPaste, fingerprint, followsMiddleClick, type Meaning, notePaste, preferDesktop } from "./source.ts"
 
 const TEXT_BYTES_MAX = 200_000
-const TOO_LONG = "the clipboard accepts up to 200 kB of text: send it as a file"
-const UNCLEAR =
-  "it is unclear which clipboard you meant; paste again for this computer's, or click “Paste from” first for the desktop's"
-const OTHERWISE = "another paste will use the desktop's clipboard"
+const TOO_LONG = _("the clipboard accepts up to 200 kB of text: send it as a file")
+const UNCLEAR = _(
+  "it is unclear which clipboard you meant; paste again for this computer's, or click “Paste from” first for the desktop's",
+)
+const OTHERWISE = _("another paste will use the desktop's clipboard")
 const IMAGE_PROGRESS: Progress = {
-  showProgress: (at, size) => showHint(`pasting the image: ${formatSize(at)} of ${formatSize(size)}`),
+  showProgress: (at, size) =>
+    showHint(_("pasting the image: {done} of {size}", { done: formatSize(at), size: formatSize(size) })),
   showLost: () => {}, // the status line already says so
-  finish: (result, hasFailed) => showHint(hasFailed ? `the image was not pasted: ${result}` : "pasted the image"),
+  finish: (result, hasFailed) =>
+    showHint(hasFailed ? _("the image was not pasted: {reason}", { reason: result }) : _("pasted the image")),
 }
 
 type Shortcut = Extract<InputAction, ["k", ...unknown[]]>
@@ -80,7 +86,9 @@ function choosePaste({ text, files, keys }: Paste, { source, isNew }: Meaning): 
   const shortcut: InputAction = keys ?? ["k", "v", "c"]
   if (keys && source === "desktop") return [shortcut]
   if (!text && !files.length)
-    return isNew ? { failure: `this computer's clipboard is empty or unreadable; ${OTHERWISE}` } : [shortcut]
+    return isNew
+      ? { failure: _("this computer's clipboard is empty or unreadable; {advice}", { advice: OTHERWISE }) }
+      : [shortcut]
   if (may("paste")) {
     preferDesktop(false)
     if (keys && source === "unclear") return { failure: UNCLEAR }
@@ -88,11 +96,11 @@ function choosePaste({ text, files, keys }: Paste, { source, isNew }: Meaning): 
     return fits(text) ? [["p", text], shortcut] : { failure: TOO_LONG }
   }
   if (keys && !isNew) {
-    if (source === "guest") askToPaste("pasted the remote desktop's clipboard, not yours")
+    if (source === "guest") askToPaste(_("pasted the remote desktop's clipboard, not yours"))
     return [shortcut]
   }
   askToPaste() // a guest who has just copied here does not mean the desktop's clipboard
-  return { failure: `you may not paste your own clipboard; ${OTHERWISE}` }
+  return { failure: _("you may not paste your own clipboard; {advice}", { advice: OTHERWISE }) }
 }
 
 /** An upload replaces the desktop's clipboard, so it starts only when earlier pastes are done. */
@@ -108,14 +116,14 @@ function pendingUpload(files: File[], shortcut: InputAction): PendingPaste {
     ...(isImage ? { right: "paste", progress: IMAGE_PROGRESS, fields: () => ({ as: "image/png" }) } : {}),
     onUploaded: (name) => beside.push(name),
     onFailed(reason) {
-      failure = `a paste failed (${reason})`
+      failure = _("a paste failed ({reason})", { reason })
     },
   }
   return ({ isApplied }) => {
     if (isApplied && !isStarted) {
       isStarted = true
       uploadFiles(files, options)
-      if (!isImage && !may("upload")) failure = "the owner has to allow uploads before you can paste files"
+      if (!isImage && !may("upload")) failure = _("the owner has to allow uploads before you can paste files")
     }
     if (failure) return { failure }
     return beside.length === files.length ? [["u", true], shortcut] : null
@@ -124,16 +132,16 @@ function pendingUpload(files: File[], shortcut: InputAction): PendingPaste {
 
 function sendFromPanel(): void {
   const text = element("clipboard-out", HTMLTextAreaElement).value
-  if (!text) showHint("there is nothing to send: type or paste text into the box first")
-  else if (!may("paste")) askToPaste("the text was not sent")
+  if (!text) showHint(_("there is nothing to send: type or paste text into the box first"))
+  else if (!may("paste")) askToPaste(_("the text was not sent"))
   else if (!fits(text)) showHint(TOO_LONG)
-  else if (sequence.loss) showHint("the text was not sent: press Continue first")
+  else if (sequence.loss) showHint(_("the text was not sent: press Continue first"))
   else {
     addPaste(() => {
       preferDesktop(true)
       return [["p", text]]
     })
-    showHint("sent the text to the desktop's clipboard: paste it there")
+    showHint(_("sent the text to the desktop's clipboard: paste it there"))
   }
 }
 

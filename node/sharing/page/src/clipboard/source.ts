@@ -3,10 +3,12 @@
 // Chromium reports a copy in another window. Other browsers show the guest's clipboard only at a paste, so its age is
 // inferred from the guest's absences: the times that they left the window. A button shows which clipboard is next, and
 // switches to the other.
+
 import { onClick, setText, setVisible } from "../dom.ts"
 import { sequence } from "../input/delivery.ts"
 import { isCommandCtrl } from "../input/modifiers.ts"
 import type { EarlierInput } from "../input/sequence.ts"
+import { _ } from "../language/catalogue.ts"
 import { showHint } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
 import { isStale } from "../video/staleness.ts"
@@ -160,24 +162,28 @@ export function fingerprint(text: string, files: File[] = []): string {
 }
 
 /** Ask the owner for the right to paste, and tell the guest what has happened meanwhile. */
-export function askToPaste(outcome = "your clipboard was not sent"): void {
+export function askToPaste(outcome = _("your clipboard was not sent")): void {
   if (visit.possible.includes("paste")) {
     send(Kind.ask, "paste")
-    showHint(`${outcome}: the owner has been asked to allow pasting`)
+    showHint(_("{outcome}: the owner has been asked to allow pasting", { outcome }))
   } else showHint(`${outcome}: ${describeRefusal("paste")}`)
 }
 
 function showSource(): void {
-  const source = pastesDesktop() ? "remote desktop" : "this computer"
-  setText("clipboard", may("paste") ? `Paste from: ${source}` : "Ask to paste")
+  const source = pastesDesktop() ? _("Paste from: remote desktop") : _("Paste from: this computer")
+  setText("clipboard", may("paste") ? source : _("Ask to paste"))
   setVisible("clipboard", may("keyboard"))
   setVisible("clipboard-keys", isPossible("keyboard"))
 }
 
 function switchSource(): void {
   preferDesktop(!pastesDesktop())
-  const shortcut = isCommandCtrl() ? "Cmd+V" : "Ctrl+V"
-  showHint(`press ${shortcut} to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
+  const shortcut = isCommandCtrl() ? "Cmd+V" : _("Ctrl+V")
+  showHint(
+    pastesDesktop()
+      ? _("press {shortcut} to paste the clipboard of the remote desktop", { shortcut })
+      : _("press {shortcut} to paste the clipboard of this computer", { shortcut }),
+  )
 }
 
 export function setUpClipboardSource(): void {

@@ -1,5 +1,7 @@
 // Takes the files and folders that the guest chooses or drops on the page.
+
 import { element, messageOf, onClick, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { notify } from "../notices.ts"
 import { offers, on, visit } from "../visit/state.ts"
 import { type Entry, uploadFiles, uploadFolder } from "./uploads.ts"
@@ -24,13 +26,13 @@ async function listFolder(folder: FileSystemDirectoryEntry, above: string[], ent
 
 async function dropFolder(folder: FileSystemDirectoryEntry): Promise<void> {
   try {
-    if (!offers("folders")) throw new Error("this desktop accepts only files, so pack it into an archive")
+    if (!offers("folders")) throw new Error(_("this desktop accepts only files, so pack it into an archive"))
     const entries: Entry[] = []
     const emptyFolders = await listFolder(folder, [], entries)
-    if (!entries.length) throw new Error("it contains no files")
+    if (!entries.length) throw new Error(_("it contains no files"))
     uploadFolder(folder.name, entries, emptyFolders)
   } catch (error) {
-    notify(`The folder ${folder.name} was not uploaded: ${messageOf(error)}.`)
+    notify(_("The folder {name} was not uploaded: {reason}.", { name: folder.name, reason: messageOf(error) }))
   }
 }
 
@@ -62,7 +64,7 @@ export function setUpChoosing(): void {
     const entries = files.map((file) => ({ file, directory: file.webkitRelativePath.split("/").slice(0, -1) }))
     const name = entries[0]?.directory[0]
     if (name) uploadFolder(name, entries, null)
-    else notify("The folder was not uploaded: it contains no files.")
+    else notify(_("The folder was not uploaded: it contains no files."))
   })
   on("changed", () => setVisible("choose-folder-button", offers("folders")))
   document.addEventListener("dragover", (event) => event.preventDefault())

@@ -1,6 +1,9 @@
 // Lists the files and folders that the guest may download, and shows the progress of downloads.
-import { formatSize } from "../bytes.ts"
+
 import { byId, create, setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { formatSize } from "../language/formats.ts"
+import { received } from "../language/received.ts"
 import { showHint } from "../notices.ts"
 import { currentRoute, onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
@@ -24,7 +27,7 @@ interface ListedFile {
 const IN_PAGE_BYTES_MAX = 500_000_000
 /** The progress of the browser's download is reported several times a second. */
 const SILENCE_MS = 30_000
-const NO_NEWS = "progress is no longer reported: see your browser's list of downloads"
+const NO_NEWS = _("progress is no longer reported: see your browser's list of downloads")
 
 const inBrowser = new Map<string, { row: TransferRow; result: string; silence: number }>()
 const inPage = new Map<string, PageDownload>()
@@ -36,9 +39,11 @@ let listed: ListedFile[] = []
 
 function changesOf(name: string): string {
   const { folder, omitted, renamed } = listed.find((file) => file.name === name) ?? {}
-  if (folder && omitted === undefined) return "; any dotfiles and links are left out"
-  const lacking = omitted ? `; left out: ${omitted} (dotfiles, links, empty folders or forbidden files)` : ""
-  return lacking + (renamed ? `; names changed: ${renamed}` : "")
+  if (folder && omitted === undefined) return _("; any dotfiles and links are left out")
+  const lacking = omitted
+    ? _("; left out: {count} (dotfiles, links, empty folders or forbidden files)", { count: omitted })
+    : ""
+  return lacking + (renamed ? _("; names changed: {count}", { count: renamed }) : "")
 }
 
 function rowsOf({ name, size, folder, more }: ListedFile): HTMLElement[] {
@@ -56,9 +61,11 @@ function rowsOf({ name, size, folder, more }: ListedFile): HTMLElement[] {
     "li",
     {},
     link,
-    create("span", { className: "muted" }, (folder ? "folder, " : "") + formatSize(size) + changesOf(name)),
+    create("span", { className: "muted" }, (folder ? _("folder, ") : "") + formatSize(size) + changesOf(name)),
   )
-  const rest = `${more} older files are not listed: ask the owner to move some out of the shared directory`
+  const rest = _("{count} older files are not listed: ask the owner to move some out of the shared directory", {
+    count: more ?? 0,
+  })
   return more ? [row, create("li", {}, rest)] : [row]
 }
 
@@ -68,7 +75,7 @@ function showList(): void {
 
 function downloadInPage(name: string): void {
   if (inPage.get(name)?.isCancelled === false) return
-  const download = new PageDownload(name, `downloaded${changesOf(name)}`)
+  const download = new PageDownload(name, _("downloaded") + changesOf(name))
   inPage.set(name, download)
   queue = queue.then(async () => {
     await download.run()
@@ -84,7 +91,8 @@ function finishInBrowser(name: string, result: string, hasFailed: boolean): void
 }
 
 function onStatus(status: TransferStatus): void {
-  const { id, at, size, name, error, lost } = status
+  const { id, at, size, name, lost } = status
+  const error = status.error && received(status.error)
   if (isUpload(id)) return
   inPage.get(id)?.onStatus(status)
   if (inPage.has(id)) return
@@ -93,10 +101,11 @@ function onStatus(status: TransferStatus): void {
   if (!inBrowser.has(id) && (wasInPage.has(id) || !listed.some((file) => file.name === id))) return
   const known = inBrowser.get(id)
   const row = known?.row ?? new TransferRow("downloads", id)
-  const result = known?.result ?? `downloaded${changesOf(id)}`
+  const result = known?.result ?? _("downloaded") + changesOf(id)
   clearTimeout(known?.silence)
   inBrowser.set(id, { row, result, silence: setTimeout(() => finishInBrowser(id, NO_NEWS, true), SILENCE_MS) })
-  if (lost) finishInBrowser(id, `${error}: retry it in your browser's list of downloads`, true)
+  if (lost)
+    finishInBrowser(id, _("{reason}: retry it in your browser's list of downloads", { reason: error ?? "" }), true)
   else if (error || name) finishInBrowser(id, error ?? result, Boolean(error))
   else row.showProgress(at ?? 0, size ?? 0)
 }

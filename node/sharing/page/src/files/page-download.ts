@@ -1,5 +1,8 @@
 // Downloads a file into the page's memory and then saves it, because a browser does not resume its own downloads.
+
 import { messageOf, saveFile } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { FinalError, Resumption } from "./resuming.ts"
 import { TransferRow, type TransferStatus } from "./transfer-row.ts"
 
@@ -36,12 +39,12 @@ export class PageDownload {
 
   /** Take the reason why a response has ended early. */
   onStatus({ error, lost }: TransferStatus): void {
-    if (error && !lost) this.refusal = error
+    if (error && !lost) this.refusal = received(error)
   }
 
   private cancel(): void {
     this.isCancelled = true
-    this.row.finish("cancelled")
+    this.row.finish(_("cancelled"))
     void this.requests.cancel()
   }
 
@@ -50,8 +53,8 @@ export class PageDownload {
     const { requests } = this
     const headers = this.version ? { range: `bytes=${requests.at}-`, "if-range": this.version } : undefined
     const response = await fetch(requests.url, { headers, signal })
-    if (response.status === 409) throw new FinalError((await response.text()).trim())
-    if (!response.ok || !response.body) throw new Error(`status ${response.status}`)
+    if (response.status === 409) throw new FinalError(received((await response.text()).trim()))
+    if (!response.ok || !response.body) throw new Error(_("status {status}", { status: response.status }))
     if (response.status !== 206) {
       this.blobs = []
       requests.at = 0
@@ -59,7 +62,7 @@ export class PageDownload {
     this.version = response.headers.get("etag")
     const size = requests.at + Number(response.headers.get("content-length"))
     await this.receive(response.body, size)
-    if (requests.at !== size) throw new Error("the response has ended early")
+    if (requests.at !== size) throw new Error(_("the response has ended early"))
   }
 
   private async receive(body: NonNullable<Response["body"]>, size: number): Promise<void> {

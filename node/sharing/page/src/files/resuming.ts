@@ -1,12 +1,14 @@
 // Repeats a transfer's HTTP request after a broken connection. node/sharing/guest/guest_files.py describes the requests.
+
 import { messageOf } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { currentRoute } from "../visit/connection.ts"
 import { on, visit } from "../visit/state.ts"
 
 /** The number of requests in a row that may fail without progress, although the viewer is connected. */
 const FAILURES_MAX = 8
 const RETRY_MS = 1000
-export const VISIT_ENDED = "the visit has ended"
+export const VISIT_ENDED = _("the visit has ended")
 
 /** A failure that another request would not cure. */
 export class FinalError extends Error {}
@@ -43,7 +45,8 @@ export class Resumption {
         } catch (error) {
           if (error instanceof FinalError) throw error
           failures = this.at > before ? 0 : failures + Number(visit.isAdmitted)
-          if (failures === FAILURES_MAX) throw new FinalError(`the connection keeps failing (${messageOf(error)})`)
+          if (failures === FAILURES_MAX)
+            throw new FinalError(_("the connection keeps failing ({reason})", { reason: messageOf(error) }))
         }
         this.onLost()
         await sleep(RETRY_MS * failures)
@@ -67,7 +70,7 @@ export class Resumption {
 
   private async awaitConnection(): Promise<void> {
     while (!visit.isAdmitted && !visit.isOver && !this.isCancelled) await sleep(RETRY_MS)
-    if (this.isCancelled) throw new FinalError("cancelled")
+    if (this.isCancelled) throw new FinalError(_("cancelled"))
     if (visit.isOver) throw new FinalError(VISIT_ENDED)
   }
 }

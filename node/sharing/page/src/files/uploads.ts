@@ -1,6 +1,9 @@
 // Uploads the guest's files and folders, one file at a time.
+
 import { fromUtf8, hex, randomBytes, utf8 } from "../bytes.ts"
 import { messageOf } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { openPanel } from "../panels/panels.ts"
 import { onJson } from "../visit/connection.ts"
 import { Kind, type Right } from "../visit/protocol.ts"
@@ -70,7 +73,7 @@ class Upload {
         this.options.onFailed?.(String(error))
       }
       if (!entry.directory.length) {
-        this.row.finish(name ? `uploaded as ${name}` : String(error), !name)
+        this.row.finish(name ? _("uploaded as {name}", { name }) : String(error), !name)
         return
       }
       if (name) this.noteNames(entry, name)
@@ -78,22 +81,28 @@ class Upload {
       if (!may(this.right) || visit.isOver) break
     }
     const count = this.done.files - failures
-    this.row.finish(`uploaded ${count} of ${this.entries.length} files${this.changes()}`, count < this.entries.length)
+    this.row.finish(
+      _("uploaded {count} of {total} files", { count, total: this.entries.length }) + this.changes(),
+      count < this.entries.length,
+    )
   }
 
   private noteNames({ directory, file }: Entry, stored: string): void {
     const names = stored.split("/")
     for (const [depth, sent] of [...directory, file.name].entries())
       if (sent.normalize() !== names[depth])
-        this.renamed.set(names.slice(0, depth + 1).join("/"), `${sent} is now ${names[depth]}`)
+        this.renamed.set(
+          names.slice(0, depth + 1).join("/"),
+          _("{sent} is now {stored}", { sent, stored: names[depth] ?? "" }),
+        )
   }
 
   private changes(): string {
-    const examples = [...this.renamed.values()].slice(0, EXAMPLES_MAX).join(", ")
-    const names =
-      examples && `; names changed: ${this.renamed.size} (${examples}${this.renamed.size > EXAMPLES_MAX ? ", …" : ""})`
-    if (this.emptyFolders === null) return `${names}; any empty folders are left out`
-    return names + (this.emptyFolders ? `; empty folders left out: ${this.emptyFolders}` : "")
+    const count = this.renamed.size
+    const examples = [...this.renamed.values()].slice(0, EXAMPLES_MAX).join(", ") + (count > EXAMPLES_MAX ? ", …" : "")
+    const names = count ? _("; names changed: {count} ({examples})", { count, examples }) : ""
+    if (this.emptyFolders === null) return names + _("; any empty folders are left out")
+    return names + (this.emptyFolders ? _("; empty folders left out: {count}", { count: this.emptyFolders }) : "")
   }
 
   onStatus(status: TransferStatus): void {
@@ -101,23 +110,31 @@ class Upload {
     this.current.status = status
     if (status.at === undefined) return
     this.current.requests.at = status.at
-    const detail = this.entries.length > 1 ? `, file ${this.done.files + 1} of ${this.entries.length}` : ""
+    const detail =
+      this.entries.length > 1
+        ? _(", file {number} of {total}", { number: this.done.files + 1, total: this.entries.length })
+        : ""
     this.row.showProgress(this.done.bytes + status.at, this.size, detail)
   }
 
   private cancel(): void {
     this.isCancelled = true
-    this.options.onFailed?.("you cancelled the upload")
+    this.options.onFailed?.(_("you cancelled the upload"))
     void this.current?.requests.cancel()
     waiting = waiting.filter((upload) => upload !== this)
-    this.row.finish(this.done.files ? `cancelled after ${this.done.files} files${this.changes()}` : "cancelled")
+    this.row.finish(
+      this.done.files
+        ? _("cancelled after {count} files", { count: this.done.files }) + this.changes()
+        : _("cancelled"),
+    )
   }
 
   private async put(entry: Entry): Promise<Partial<TransferStatus>> {
     const current: Current = { requests: new Resumption(newUploadId(), () => this.row.showLost()) }
     this.current = current
     try {
-      return await current.requests.run((signal) => this.request(entry, current, signal))
+      const { name, error } = await current.requests.run((signal) => this.request(entry, current, signal))
+      return { name, error: error && received(error) }
     } catch (error) {
       return { error: messageOf(error) }
     }
@@ -128,7 +145,7 @@ class Upload {
     // A refusal can break a request, and its reason then arrives on the WebSocket.
     if (current.status?.error || current.status?.name) return current.status
     // An earlier release would store the rest of a file as the whole.
-    if (requests.at && !offers("resume")) throw new FinalError("the connection was lost: send the file again")
+    if (requests.at && !offers("resume")) throw new FinalError(_("the connection was lost: send the file again"))
     const place = directory.length ? { directory: directory.map(wellFormed), batch: this.batch } : {}
     const query = Object.entries({ ...this.options.fields?.(), ...place, ...(requests.at ? { at: requests.at } : {}) })
       .map(([key, value]) => `${key}=${encodeURIComponent(JSON.stringify(value))}`)
@@ -150,7 +167,7 @@ async function checkReadable(file: File): Promise<void> {
   try {
     await file.slice(-1).arrayBuffer()
   } catch (error) {
-    throw new FinalError(`cannot be read: ${messageOf(error)}`)
+    throw new FinalError(_("cannot be read: {reason}", { reason: messageOf(error) }))
   }
 }
 

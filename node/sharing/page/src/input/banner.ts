@@ -1,5 +1,8 @@
 // The two banners: one in the toolbar says why input waits, and one above the picture reports a loss.
+
 import { byId, onClick, setText, setVisible } from "../dom.ts"
+import { _, ngettext } from "../language/catalogue.ts"
+import { formatList } from "../language/formats.ts"
 import { isStale, newest } from "../video/staleness.ts"
 import { on, visit } from "../visit/state.ts"
 import { sequence } from "./delivery.ts"
@@ -12,7 +15,13 @@ const SLOW_MS = 3000
 const READING_MS = 700
 /** The button stays this long after it was pressed, so that a double click does not reach the desktop. */
 const LINGER_MS = 400
-const UNITS = { keys: "key", clicks: "click", drags: "drag", scrolls: "scroll step", pastes: "paste" }
+const UNITS = {
+  keys: (count: number) => ngettext("{count} key", "{count} keys", count),
+  clicks: (count: number) => ngettext("{count} click", "{count} clicks", count),
+  drags: (count: number) => ngettext("{count} drag", "{count} drags", count),
+  scrolls: (count: number) => ngettext("{count} scroll step", "{count} scroll steps", count),
+  pastes: (count: number) => ngettext("{count} paste", "{count} pastes", count),
+}
 
 let shown: { loss: Loss; since: number } | null = null
 let continuedAt = -Infinity
@@ -20,20 +29,23 @@ let continuedAt = -Infinity
 const canContinue = (): boolean => shown?.loss === sequence.loss && performance.now() - shown.since >= READING_MS
 
 function describeAmount(loss: Loss): string {
-  const amounts = Object.entries(UNITS).flatMap(([field, unit]) => {
+  const amounts = Object.entries(UNITS).flatMap(([field, describe]) => {
     const count = loss[field as keyof typeof UNITS]
-    return count ? [`${count} ${unit}${count > 1 ? "s" : ""}`] : []
+    return count ? [describe(count)] : []
   })
-  const amount = new Intl.ListFormat("en-GB").format(amounts) || "Some of it"
-  return `${amount} ${loss.isCertain ? "did not arrive" : "may not have arrived"}.`
+  const amount = formatList(amounts) || _("Some of it")
+  return loss.isCertain ? _("{amount} did not arrive.", { amount }) : _("{amount} may not have arrived.", { amount })
 }
 
 function warning(): string {
   if (visit.isOver) return ""
-  if (visit.suspended) return `Your input ${visit.isGap && !shown ? "waits" : "is blocked"}: ${visit.suspended}.`
-  if (!isStale()) return sequence.waitedMs > SLOW_MS ? "Your input is waiting for the desktop." : ""
-  const cause = newest === -Infinity ? "Waiting for the video." : "The connection is stalled, so the video is stale."
-  return visit.isObserver || shown ? cause : `${cause} Input that waits for more than 20 seconds is lost.`
+  const reason = visit.suspended
+  if (reason && visit.isGap && !shown) return _("Your input waits: {reason}.", { reason })
+  if (reason) return _("Your input is blocked: {reason}.", { reason })
+  if (!isStale()) return sequence.waitedMs > SLOW_MS ? _("Your input is waiting for the desktop.") : ""
+  const cause =
+    newest === -Infinity ? _("Waiting for the video.") : _("The connection is stalled, so the video is stale.")
+  return visit.isObserver || shown ? cause : _("{cause} Input that waits for more than 20 seconds is lost.", { cause })
 }
 
 function show(): void {
@@ -46,7 +58,10 @@ function show(): void {
   // The picture makes room only while input is stopped. It returns before the guest can aim the next click.
   byId("loss").classList.toggle("overlay", !loss)
   setText("banner", message)
-  setText("loss-reason", shown ? `Your input was stopped. The cause at that time: ${shown.loss.reason}.` : "")
+  setText(
+    "loss-reason",
+    shown ? _("Your input was stopped. The cause at that time: {reason}.", { reason: shown.loss.reason }) : "",
+  )
   setText("loss-amount", shown ? describeAmount(shown.loss) : "")
   for (const id of ["continue", "loss-advice"]) setVisible(id, Boolean(shown) && !visit.isOver)
   byId("continue").setAttribute("aria-disabled", String(!canContinue()))

@@ -1,5 +1,8 @@
 // Connects the input sequence to the desktop.
+
 import { hex, randomBytes } from "../bytes.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { recall, remember } from "../storage.ts"
 import { onJson, sendJson, sendPromptly } from "../visit/connection.ts"
 import { type Applied, type InputMessage, Kind } from "../visit/protocol.ts"
@@ -25,7 +28,7 @@ export function setUpDelivery(): void {
   let session: string | undefined
   on("welcome", (welcome) => {
     if (!session) sequence.loss ??= JSON.parse(recall(LOSS_KEY) ?? "null")
-    if (session !== welcome.session) sequence.restart("the desktop has started a new session")
+    if (session !== welcome.session) sequence.restart(_("the desktop has started a new session"))
     session = welcome.session
   })
   // A paste that has waited needs the rights, which follow the admission.
@@ -33,14 +36,16 @@ export function setUpDelivery(): void {
   on("closed", () => sequence.disconnect())
   on("ended", () => {
     sequence.disconnect()
-    sequence.restart("the visit ended")
+    sequence.restart(_("the visit ended"))
   })
   addEventListener("pagehide", () => {
     if (!session) return
-    sequence.restart("the page was reloaded")
+    sequence.restart(_("the page was reloaded"))
     remember(LOSS_KEY, JSON.stringify(visit.isOver ? null : sequence.loss))
   })
   on("drawn", (number, lateMs) => sequence.noteFrame(number, lateMs))
-  onJson<Applied>(Kind.applied, (report) => sequence.onApplied(report))
+  onJson<Applied>(Kind.applied, (report) =>
+    sequence.onApplied({ ...report, lost: report.lost && received(report.lost) }),
+  )
   setUpOlderDesktop(sequence)
 }

@@ -1,8 +1,10 @@
 // Sends the guest's keys. Characters arrive as `input` events, from any keyboard, dead key or input method. Other keys
 // are sent as strokes.
+
 import { finishPaste, startPaste } from "../clipboard/paste.ts"
 import { noteShortcut } from "../clipboard/source.ts"
 import { keyboardField } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { notify, showHint } from "../notices.ts"
 import { act } from "./actions.ts"
 import { focusKeyboard, isForDesktop } from "./focus.ts"
@@ -43,8 +45,8 @@ const US_SYMBOLS: Record<string, string> = {
   Slash: "/?",
 }
 
-const HIDDEN_ALT = "That key was not sent. Tor Browser hides Alt from pages, so press Alt in the Keys panel first."
-const UNNAMED = "That key was not sent, because the browser does not say which it is. Look for it in the Keys panel."
+const HIDDEN_ALT = _("That key was not sent. Tor Browser hides Alt from pages, so press Alt in the Keys panel first.")
+const UNNAMED = _("That key was not sent, because the browser does not say which it is. Look for it in the Keys panel.")
 
 /** The character whose key is down, until its text arrives. With Alt, Tor Browser reports the plain key and no text. */
 let awaited = ""
@@ -109,7 +111,7 @@ function onKeyDown(event: KeyboardEvent): void {
     return
   }
   if (LOCAL_KEY.test(key)) {
-    showHint(`The key ${key} was not sent. It acts on your own computer.`)
+    showHint(_("The key {key} was not sent. It acts on your own computer.", { key }))
     return
   }
   awaited = typesText(event) && !isAnyLatched() ? event.key : ""

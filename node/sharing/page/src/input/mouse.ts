@@ -1,6 +1,8 @@
 // Sends the guest's mouse buttons, movements and wheel.
+
 import { noteButton } from "../clipboard/source.ts"
 import { canvas } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { desktopPosition } from "../video/view.ts"
 import { may, visit } from "../visit/state.ts"
 import { act, movePointer, position, turnWheel } from "./actions.ts"
@@ -43,7 +45,7 @@ export function releaseButtons(): void {
 /** Release the buttons. If the pointer has moved since, the desktop cancels the drag instead of dropping it halfway. */
 export function cancelDrag(): void {
   const hasMoved = [...pressed.values()].some(([x, y]) => Math.hypot(x - position[0], y - position[1]) > DRAG_PX)
-  if (hasMoved && may("mouse")) sequence.interrupt("your drag was interrupted")
+  if (hasMoved && may("mouse")) sequence.interrupt(_("your drag was interrupted"))
   releaseButtons()
 }
 

@@ -1,6 +1,8 @@
 // Acknowledges and refuses input in place of a desktop of release 0.4.0 or earlier, which does neither.
 //
 // Such a desktop applies input however late it arrives, so nothing is sent into a known stall.
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { isStale } from "../video/staleness.ts"
 import { send, sendJson } from "../visit/connection.ts"
 import { type InputAction, type InputEntry, type InputMessage, Kind, type Rights } from "../visit/protocol.ts"
@@ -25,10 +27,10 @@ function refusalOf({ at, do: actions }: InputEntry): string {
   const has = (types: string) => actions.some(([type]) => types.includes(type))
   if (isMovement(actions)) return ""
   if (visit.suspended) return visit.suspended
-  if (actions.some((action) => action[0] === "u" && !action[1])) return "a paste failed"
-  if (has("kt") && !may("keyboard")) return "you may not use the keyboard"
-  if (has("b") && may("mouse") && rights?.owner_active) return "the owner was using the desktop"
-  return performance.now() - Math.max(at, uploadedAt) > AGE_MAX_MS ? "the connection was stalled for too long" : ""
+  if (actions.some((action) => action[0] === "u" && !action[1])) return _("a paste failed")
+  if (has("kt") && !may("keyboard")) return _("you may not use the keyboard")
+  if (has("b") && may("mouse") && rights?.owner_active) return _("the owner was using the desktop")
+  return performance.now() - Math.max(at, uploadedAt) > AGE_MAX_MS ? _("the connection was stalled for too long") : ""
 }
 
 function forward(actions: InputAction[]): void {
@@ -72,7 +74,7 @@ export function setUpOlderDesktop(sequence: InputSequence): void {
   on("staleness", followVideo)
   on("welcome", ({ received }) => {
     const count = received && received.since === rights?.since ? received.count : 0
-    if (count < counts.needed || origins.size) sequence.restart("the connection was lost", true)
+    if (count < counts.needed || origins.size) sequence.restart(_("the connection was lost"), true)
     counts = { sent: 0, needed: 0 }
     origins.clear()
   })
@@ -80,7 +82,7 @@ export function setUpOlderDesktop(sequence: InputSequence): void {
     const lost = current.lost_keys
     if (counts.needed && lost && lost.total > (rights?.lost_keys?.total ?? 0)) {
       cancelDrag()
-      sequence.restart(lost.reason, true)
+      sequence.restart(received(lost.reason), true)
     }
     rights = current
     followVideo()

@@ -1,5 +1,7 @@
 // Shows the owner where a guest without the mouse points.
+
 import { canvas } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { showHint } from "../notices.ts"
 import { desktopPosition } from "../video/view.ts"
 import { sendJson } from "../visit/connection.ts"
@@ -24,7 +26,7 @@ function onMove(event: PointerEvent): void {
   clearTimeout(lingering)
   const [x, y] = desktopPosition([event.clientX, event.clientY])
   position = { x, y }
-  if (!hasExplained) showHint("you do not have the mouse, but the owner sees where you point")
+  if (!hasExplained) showHint(_("you do not have the mouse, but the owner sees where you point"))
   hasExplained = true
 }
 

@@ -2,6 +2,7 @@
 //
 // The desktop decides what is lost. A loss closes the epoch, and only `resume` opens the next. There is no DOM and no
 // timer here, so that tests can drive it.
+import { _ } from "../language/catalogue.ts"
 import type { Applied, InputAction, InputEntry, InputMessage } from "../visit/protocol.ts"
 
 /** Even if JSON escapes every character, a part fits in a message. */
@@ -237,7 +238,9 @@ export class InputSequence {
       return isSettled
     }
     const hasExpired = this.environment.now() - at > RESERVED_MS
-    const outcome = hasExpired ? { failure: "a paste took more than two minutes" } : pending({ isApplied, isSettled })
+    const outcome = hasExpired
+      ? { failure: _("a paste took more than two minutes") }
+      : pending({ isApplied, isSettled })
     if (!outcome) return false
     if ("failure" in outcome) this.unsent[0] = { at, seen, actions: [["u", false]], isPaste: true, ...outcome }
     else {

@@ -1,5 +1,6 @@
 // One finger: a tap clicks, a long press right-clicks, and a drag holds the left button. Two fingers scroll, zoom, or
 // move a picture that is larger than its room.
+import { _ } from "../language/catalogue.ts"
 import { showHint } from "../notices.ts"
 import { canPan, desktopPosition, type Point, panBy, zoomBy } from "../video/view.ts"
 import { may } from "../visit/state.ts"
@@ -58,7 +59,7 @@ function onTwoFingers(moving: Finger, before: Point, other: Finger, at: number):
     turnWheel(-x / STEP_PX, -y / STEP_PX)
   } else if (gesture === "pan") {
     panBy([x, y])
-    if (!hasExplained && may("mouse")) showHint("to scroll a window, rest two fingers on it before you move them")
+    if (!hasExplained && may("mouse")) showHint(_("to scroll a window, rest two fingers on it before you move them"))
     hasExplained = true
   }
 }

@@ -1,7 +1,9 @@
 // The text in the keyboard field. An input method works on that field from another process, so any change to its value
 // or its style can hit a composition that the page has not heard of yet, and lose letters. The page therefore only
 // reads the field, sends the difference from what it has sent, and empties it after a long rest.
+
 import { keyboardField, setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { sequence } from "./delivery.ts"
 import { usesTouch } from "./focus.ts"
 
@@ -66,6 +68,6 @@ export function takeChange(): TextChange {
   showComposition()
   if (!isMisplaced) return isPlaceholderDeleted ? { erased: 1, typed: "" } : change
   settleText()
-  sequence.interrupt("your input method changed text that may no longer be before the cursor")
+  sequence.interrupt(_("your input method changed text that may no longer be before the cursor"))
   return { erased: 0, typed: "" }
 }

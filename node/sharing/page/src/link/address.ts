@@ -1,7 +1,9 @@
 // Parses a link: http://HOST/#FRAGMENT, where the fragment is the base32 of a secret and the start of the owner's key.
 // A device's link for unattended access is http://HOST/access#FRAGMENT, and its fragment is one secret.
+
 import { sha3_256 } from "@noble/hashes/sha3.js"
 import { type Bytes, join, same, utf8 } from "../bytes.ts"
+import { _ } from "../language/catalogue.ts"
 
 const BASE32 = "abcdefghijklmnopqrstuvwxyz234567"
 /** The grammar of node/sharing/links/link.py. A gateway without Tor, as in tests, has a loopback address. */
@@ -41,9 +43,9 @@ function isOnion(address: Bytes): boolean {
 /** Find the link in a text. Throws an error with a message for the guest. */
 export function parseLink(text: string): Link | DeviceLink {
   const [, onion, loopback = "", access, fragment] = LINK.exec(restore(text)) ?? []
-  if (!fragment) throw new Error("this is not a complete link: copy all of it, including the 52 characters after #")
+  if (!fragment) throw new Error(_("this is not a complete link: copy all of it, including the 52 characters after #"))
   if (onion && !isOnion(fromBase32(onion)))
-    throw new Error("the link's onion address contains a typo: copy the link again")
+    throw new Error(_("the link's onion address contains a typo: copy the link again"))
   const bytes = fromBase32(fragment)
   const host = onion ? `${onion}.onion` : loopback
   if (access) return { host, deviceSecret: bytes }

@@ -1,6 +1,8 @@
 // The key that the page makes for one link, and what else it must remember across a reload.
+
 import { ed25519 } from "@noble/curves/ed25519.js"
 import { type Bytes, hex, join, randomBytes, unhex, utf8, viewOf } from "../bytes.ts"
+import { _ } from "../language/catalogue.ts"
 import { hash, type Session } from "../proofs.ts"
 import { recall, remember } from "../storage.ts"
 import type { Link } from "./address.ts"
@@ -40,7 +42,9 @@ export class Identity {
     const digest = hash([utf8("lucid/link-code/v1"), of.owner, this.key, of.session, nonce, this.reveal])
     const digits = String(viewOf(digest).getBigUint64(0) % 1_000_000n).padStart(6, "0")
     if (this.pin("code", hex(digest)) !== hex(digest))
-      throw new Error("the verification code has changed, so this may be another desktop: ask the owner for a new link")
+      throw new Error(
+        _("the verification code has changed, so this may be another desktop: ask the owner for a new link"),
+      )
     return `${digits.slice(0, 3)} ${digits.slice(3)}`
   }
 

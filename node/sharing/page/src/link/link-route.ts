@@ -1,8 +1,10 @@
 // The route straight to the owner's gateway. The page does a node's work: the handshake, consent and receipts.
+
 import { type Bytes, bigEndian, fromUtf8, hex, isZero, join, same, unhex, utf8 } from "../bytes.ts"
 import { messageOf } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { dismissNote, isNoteShown, notify, setStatus, showCard } from "../notices.ts"
-import { consentMessage, hash, isSignedByOwner, openPolicy, type Session } from "../proofs.ts"
+import { consentMessage, hash, isSignedByOwner, openPolicy, policySentences, type Session } from "../proofs.ts"
 import { closeConnection, endVisit, type Failure, onMessage, type Route, send, sendJson } from "../visit/connection.ts"
 import { askConsent } from "../visit/consent.ts"
 import { Kind, type Welcome } from "../visit/protocol.ts"
@@ -19,15 +21,21 @@ const SLOW_RETRY_MS = 30_000
 const FORGOTTEN_MS = 61_000
 /** How long tor tries to reach an onion service. */
 const PROBE_MS = 120_000
-export const TERMS =
+const TERMS = _(
   "The owner records this session: the screen, your actions on it, file transfers and chat. " +
-  "If you agree, this page signs that you have been informed of this."
-const SILENT = `Nothing arrives from the desktop, so the Tor circuit may be stuck. If this lasts, ${NEW_CIRCUIT}`
-const SEEMS_ENDED = `The desktop has not answered for two minutes. The Tor circuit may be stuck: ${NEW_CIRCUIT} If that does not help, the session may have ended.`
-const UNREACHABLE =
+    "If you agree, this page signs that you have been informed of this.",
+)
+const SILENT = _("Nothing arrives from the desktop, so the Tor circuit may be stuck. If this lasts, {advice}", {
+  advice: NEW_CIRCUIT,
+})
+const SEEMS_ENDED = _(
+  "The desktop has not answered for two minutes. The Tor circuit may be stuck: {advice} If that does not help, the session may have ended.",
+  { advice: NEW_CIRCUIT },
+)
+const UNREACHABLE = _(
   "A new link can take a minute to become reachable, and it works only in Tor Browser. This page keeps trying. " +
-  "If this lasts, choose “New Tor circuit for this site” in Tor Browser's menu."
-const NEW_LINK = "ask the owner for a new link"
+    "If this lasts, choose “New Tor circuit for this site” in Tor Browser's menu.",
+)
 
 type Challenge = Record<"owner" | "session" | "network" | "nonce" | "challenge" | "signature" | "files", string> & {
   /** The message of this kind that will follow, so that the guest can be asked a round trip sooner. */
@@ -59,7 +67,7 @@ function onChecked<Content>(kind: Kind, handler: (content: Content) => void): vo
     try {
       handler(JSON.parse(fromUtf8(content)))
     } catch (error) {
-      stop(messageOf(error), "This desktop cannot be trusted")
+      stop(messageOf(error), _("This desktop cannot be trusted"))
     }
   })
 }
@@ -124,7 +132,7 @@ export class LinkRoute implements Route {
 
   async greetAhead(): Promise<Bytes> {
     const response = await fetch(`http://${this.base}/desk`, { method: "POST", body: JSON.stringify(this.greet()) })
-    if (!response.ok) throw new Error(`the desktop has answered with status ${response.status}`)
+    if (!response.ok) throw new Error(_("the desktop has answered with status {status}", { status: response.status }))
     return new Uint8Array(await response.arrayBuffer())
   }
 
@@ -134,9 +142,9 @@ export class LinkRoute implements Route {
   }
 
   retry({ attempts, elapsedMs, hasResponded }: Failure): number {
-    if (!hasResponded) showCard("Cannot reach the desktop", UNREACHABLE)
+    if (!hasResponded) showCard(_("Cannot reach the desktop"), UNREACHABLE)
     if (elapsedMs < PROBABLY_ENDED_MS) return Math.min(RETRY_MAX_MS, 250 * 2 ** attempts)
-    setStatus("no answer, so try a new Tor circuit; still trying to connect")
+    setStatus(_("no answer, so try a new Tor circuit; still trying to connect"))
     if (!this.seemsEnded) notify(SEEMS_ENDED, true)
     this.seemsEnded = true
     return SLOW_RETRY_MS
@@ -177,7 +185,11 @@ export class LinkRoute implements Route {
       same(of.owner.subarray(0, link.ownerPrefix.length), link.ownerPrefix) &&
       isSignedByOwner(of, "link-owner", join(address, of.session, identity.key, nonce), unhex(challenge.signature))
     if (!isOwner)
-      throw new Error(`this desktop does not have the key that the link names: check it for a typo, or ${NEW_LINK}`)
+      throw new Error(
+        _(
+          "this desktop does not have the key that the link names: check it for a typo, or ask the owner for a new link",
+        ),
+      )
     update({ code: identity.verificationCode(of, nonce) })
     const signature = identity.sign("link-guest", of.network, join(address, of.session, question))
     sendJson(Kind.link, { challenge: challenge.challenge, signature: hex(signature), reveal: hex(identity.reveal) })
@@ -192,32 +204,38 @@ export class LinkRoute implements Route {
     this.hasAsked = true
     const of = this.proven?.of
     if (!of || terms.session !== hex(of.session) || terms.network !== hex(of.network))
-      throw new Error(`this desktop asks for a signature for another session: ${NEW_LINK}`)
+      throw new Error(_("this desktop asks for a signature for another session: ask the owner for a new link"))
     const named = unhex(terms.policy)
     let policy: string[]
     try {
-      policy = isZero(named) ? [] : openPolicy(of, unhex(terms.signed), named)
+      policy = isZero(named) ? [] : policySentences(openPolicy(of, unhex(terms.signed), named))
     } catch {
-      throw new Error(`this desktop's policy is not signed by its owner or does not match the session: ${NEW_LINK}`)
+      throw new Error(
+        _(
+          "this desktop's policy is not signed by its owner or does not match the session: ask the owner for a new link",
+        ),
+      )
     }
-    for (const name of terms.archives ?? []) policy.push(`A copy of the recording goes to the archive “${name}”.`)
+    const { archives = [] } = terms
     const onAgree = (name: string): void => {
       this.identity.name = this.link.device?.name ?? name
       this.noteActivity()
       send(Kind.consent, this.identity.sign("consent", of.network, consentMessage(of.session, named, terms.started)))
       this.sendName() // the owner is asked about this guest at once
     }
-    showCard("Connecting…", "")
-    if (this.link.device && !policy.length) {
+    showCard(_("Connecting…"), "")
+    if (this.link.device && !policy.length && !archives.length) {
       onAgree("") // the sign-in form has shown the terms
       return
     }
     askConsent({
       terms: TERMS,
       policy,
+      archives,
       ...(this.link.device ? {} : { owner: hex(of.owner) }),
       onAgree,
-      onDecline: () => stop("you did not agree to the recording, so you were not admitted", "Declined", "Retry"),
+      onDecline: () =>
+        stop(_("you did not agree to the recording, so you were not admitted"), _("Declined"), _("Retry")),
     })
   }
 
@@ -226,7 +244,10 @@ export class LinkRoute implements Route {
     const expected = { ...this.proven?.of, guest: this.identity.key }
     const names = ["owner", "session", "network", "guest"] as const
     if (welcome.features && names.some((name) => welcome[name] !== hex(expected[name] ?? new Uint8Array()))) {
-      stop(`this desktop names other keys than it has proved: ${NEW_LINK}`, "This desktop cannot be trusted")
+      stop(
+        _("this desktop names other keys than it has proved: ask the owner for a new link"),
+        _("This desktop cannot be trusted"),
+      )
       return
     }
     if (this.seemsEnded) dismissNote()

@@ -1,19 +1,26 @@
 // Unattended access: exchanges a device's link and its second factor for the link to one visit.
 // The messages are those of node/sharing/links/sign_in_messages.py.
+
 import { hex, unhex } from "../bytes.ts"
 import { element, messageOf, onClick, onSubmit, setEnabled, setText, setVisible } from "../dom.ts"
-import { showCard } from "../notices.ts"
+import { _ } from "../language/catalogue.ts"
+import { formatUtc } from "../language/formats.ts"
+import { received } from "../language/received.ts"
+import { asSentence, showCard } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
 import { onJson } from "../visit/connection.ts"
 import { Kind } from "../visit/protocol.ts"
 import { on } from "../visit/state.ts"
 import type { DeviceLink, Link } from "./address.ts"
-import { TERMS } from "./link-route.ts"
 
 /** How long tor tries to reach an onion service. */
 const SIGN_IN_MS = 120_000
 const GONE = 410
-const UNREACHABLE = "the machine does not answer: try again, or choose “New Tor circuit for this site”"
+const TERMS = _(
+  "The owner records this session: the screen, your actions on it, file transfers and chat. " +
+    "If you sign in, this page signs that you have been informed of this.",
+)
+const UNREACHABLE = _("the machine does not answer: try again, or choose “New Tor circuit for this site”")
 
 type Ticket = Partial<Record<"visit" | "secret" | "owner" | "name" | "error", string>>
 
@@ -30,8 +37,8 @@ function requestTicket({ host, deviceSecret }: DeviceLink, password: string): Pr
 
 /** Return the link to a ticket's visit. Throws the machine's refusal. */
 function linkOf(host: string, ticket: Ticket): Link {
-  const { visit, secret, owner, name = "", error = UNREACHABLE } = ticket
-  if (!visit || !secret || !owner) throw new Error(error)
+  const { visit, secret, owner, name = "", error } = ticket
+  if (!visit || !secret || !owner) throw new Error(error ? received(error) : UNREACHABLE)
   const path = `/visit/${encodeURIComponent(visit)}`
   return { host, secret: unhex(secret), ownerPrefix: unhex(owner), device: { path, name } }
 }
@@ -55,7 +62,7 @@ export function signIn(link: DeviceLink): Promise<Link> {
   const kept = recall(key)
   if (kept) return Promise.resolve(watchForRevocation(linkOf(link.host, JSON.parse(kept))))
   const field = element("factor", HTMLInputElement)
-  showCard("Sign in", TERMS.replace("If you agree", "If you sign in"))
+  showCard(_("Sign in"), TERMS)
   setVisible("sign-in", true)
   field.focus()
   return new Promise((resolve) => {
@@ -70,8 +77,7 @@ export function signIn(link: DeviceLink): Promise<Link> {
         setVisible("sign-in", false)
         resolve(watchForRevocation(visit))
       } catch (error) {
-        const message = messageOf(error)
-        setText("sign-in-problem", `${message.charAt(0).toUpperCase()}${message.slice(1)}.`)
+        setText("sign-in-problem", asSentence(messageOf(error)))
         setEnabled("sign-in-submit", true)
         field.select()
       }
@@ -84,7 +90,7 @@ export function setUpDeviceOffer(): void {
   const dialog = element("device", HTMLDialogElement)
   onClick("device-close", () => dialog.close())
   onJson<{ link: string; password: string; until: number }>(Kind.device, ({ link, password, until }) => {
-    setText("device-until", new Date(until).toUTCString().replace("GMT", "UTC"))
+    setText("device-until", formatUtc(until))
     element("device-link", HTMLInputElement).value = link
     element("device-password", HTMLInputElement).value = password
     setVisible("device-browser", Boolean(password))

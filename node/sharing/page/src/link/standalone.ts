@@ -1,5 +1,7 @@
 // Asks for the link when the viewer is opened as a file.
+
 import { element, messageOf, onSubmit, setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { showCard } from "../notices.ts"
 import { type DeviceLink, type Link, parseLink } from "./address.ts"
 
@@ -16,7 +18,10 @@ export function askForLink(): Promise<Link | DeviceLink> {
         setText("link-problem", messageOf(error))
       }
     }
-    showCard("Open a shared desktop", "Paste the link that the owner sent you. This file must be open in Tor Browser")
+    showCard(
+      _("Open a shared desktop"),
+      _("Paste the link that the owner sent you. This file must be open in Tor Browser"),
+    )
     setVisible("link-form", true)
     field.focus()
     onSubmit("link-form", () => accept(field.value.trim()))

@@ -1,5 +1,8 @@
 // The Chat panel. A line appears only when the desktop has recorded it and sent it back.
-import { byId, create, element, onClick, onSubmit, setText, setVisible } from "../dom.ts"
+
+import { byId, create, element, onClick, onSubmit, setText, setVisible, showText } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { dismissNote, isNoteShown, notify } from "../notices.ts"
 import { showTitle } from "../title.ts"
 import { onJson, send } from "../visit/connection.ts"
@@ -31,9 +34,10 @@ let noticeAt = -Infinity
 
 /** Name the sender. A guest chooses their name freely, so it never stands alone. */
 function senderOf({ from, name, notice }: ChatLine): string {
-  if (from === "owner") return notice ? "Automatic notice" : "Owner"
-  if (from === visit.guestKey) return "You"
-  return `Guest ${from.slice(0, 8)}${name ? ` (“${name}”)` : ""}`
+  if (from === "owner") return notice ? _("Automatic notice") : _("Owner")
+  if (from === visit.guestKey) return _("You")
+  const key = from.slice(0, 8)
+  return name ? _("Guest {key} (“{name}”)", { key, name }) : _("Guest {key}", { key })
 }
 
 function setUnread(count: number): void {
@@ -52,26 +56,29 @@ function onLine(line: ChatLine): void {
   known.add(line.n)
   const isOwn = line.from === visit.guestKey
   const sender = create("bdi", { className: "muted" }, senderOf(line))
-  byId("chat-log").append(
-    create("div", { className: isOwn ? "own" : "" }, sender, create("p", { dir: "auto" }, line.text)),
-  )
+  const text = line.notice ? received(line.text) : line.text
+  const paragraph = create("p", { dir: "auto" }, text)
+  if (line.notice) showText(paragraph, text)
+  byId("chat-log").append(create("div", { className: isOwn ? "own" : "" }, sender, paragraph))
   scrollToEnd()
   if (isOwn || isOpen("chat-panel")) return
   setUnread(unread + 1)
   const isUrgent = line.notice && line.at - noticeAt > TOGETHER_MS
   if (line.notice) noticeAt = line.at
   if (!byId("note").hidden && !isUrgent) return
-  const characters = [...line.text]
+  const characters = [...text]
   const preview = characters.slice(0, PREVIEW_CHARACTERS).join("") + (characters.length > PREVIEW_CHARACTERS ? "…" : "")
-  if (line.from !== "owner") announcement = "New message in Chat from another guest."
-  else announcement = line.notice ? preview : `Chat from the owner: ${preview}`
+  if (line.from !== "owner") announcement = _("New message in Chat from another guest.")
+  else announcement = line.notice ? preview : _("Chat from the owner: {text}", { text: preview })
   notify(announcement)
 }
 
 function refusal(text: string): string {
-  if (!visit.isAdmitted || visit.isOver) return "Not sent: there is no connection."
+  if (!visit.isAdmitted || visit.isOver) return _("Not sent: there is no connection.")
   const length = [...text].length
-  return length > CHARACTERS_MAX ? `Not sent: this has ${length} characters, and the limit is ${CHARACTERS_MAX}.` : ""
+  return length > CHARACTERS_MAX
+    ? _("Not sent: this has {count} characters, and the limit is {limit}.", { count: length, limit: CHARACTERS_MAX })
+    : ""
 }
 
 function submit(): void {

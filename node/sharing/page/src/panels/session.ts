@@ -1,5 +1,8 @@
 // The Session panel and the connection quality in the toolbar.
+
 import { byId, element, onClick, onSubmit, setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { formatTimeOfDay } from "../language/formats.ts"
 import { isStale } from "../video/staleness.ts"
 import { currentRoute } from "../visit/connection.ts"
 import type { Rights } from "../visit/protocol.ts"
@@ -12,13 +15,22 @@ const FAIR_MS = 1200
 /** The desktop reports the round trip every 5 seconds. */
 const OUTDATED_MS = 15_000
 
+const QUALITIES = {
+  waiting: _("waiting"),
+  none: _("none"),
+  stalled: _("stalled"),
+  good: _("good"),
+  fair: _("fair"),
+  poor: _("poor"),
+}
+
 let roundTripMs = 0
 let measuredAt = 0
 let guestCount = 0
 let circuitCount = 1
 let sample = { since: performance.now(), frames: 0, bytes: 0 }
 
-function quality(): string {
+function quality(): keyof typeof QUALITIES {
   if (visit.isWaiting) return "waiting"
   if (!visit.isAdmitted) return "none"
   if (isStale() && !visit.suspended) return "stalled"
@@ -27,16 +39,27 @@ function quality(): string {
 
 function showQuality(): void {
   byId("session").dataset.quality = quality()
-  byId("session").title = `Session details. Connection: ${quality()}`
+  byId("session").title = _("Session details. Connection: {quality}", { quality: QUALITIES[quality()] })
   const ms = performance.now() - measuredAt < OUTDATED_MS ? roundTripMs : 0
-  const circuits = circuitCount > 1 ? `, best of ${circuitCount} circuits` : ""
-  setText("quality", quality() + (visit.isAdmitted && ms ? `, ${ms} ms round trip${circuits}` : ""))
-  setText("line", [...(guestCount > 1 ? [`${guestCount} guests`] : []), ...(ms ? [`${ms} ms`] : [])].join(" · "))
+  const details = [QUALITIES[quality()]]
+  if (visit.isAdmitted && ms) {
+    details.push(_("{ms} ms round trip", { ms }))
+    if (circuitCount > 1) details.push(_("best of {count} circuits", { count: circuitCount }))
+  }
+  setText("quality", details.join(", "))
+  const guests = guestCount > 1 ? [_("{count} guests", { count: guestCount })] : []
+  setText("line", [...guests, ...(ms ? [`${ms} ms`] : [])].join(" · "))
 }
 
 function showRates(): void {
   const seconds = (performance.now() - sample.since) / 1000
-  setText("rates", `${Math.round(sample.frames / seconds)} frames/s, ${Math.round(sample.bytes / seconds / 1000)} kB/s`)
+  setText(
+    "rates",
+    _("{frames} frames/s, {kilobytes} kB/s", {
+      frames: Math.round(sample.frames / seconds),
+      kilobytes: Math.round(sample.bytes / seconds / 1000),
+    }),
+  )
   sample = { since: performance.now(), frames: 0, bytes: 0 }
   showQuality()
 }
@@ -46,8 +69,7 @@ function onRights({ guests, ms, since, circuits }: Rights): void {
   measuredAt = performance.now()
   guestCount = guests
   circuitCount = circuits ?? 1
-  // Tor Browser's clock is UTC, so the zone is named.
-  setText("since", new Date(since).toLocaleTimeString([], { timeZoneName: "short" }))
+  setText("since", formatTimeOfDay(since))
   showQuality()
 }
 
@@ -64,7 +86,7 @@ function setUpNaming(): void {
 export function setUpSession(): void {
   setUpNaming()
   on("rights", onRights)
-  on("welcome", (welcome) => setText("owner", welcome.owner?.slice(0, 16) ?? "not stated"))
+  on("welcome", (welcome) => setText("owner", welcome.owner?.slice(0, 16) ?? _("not stated")))
   on("frame", (frame) => {
     sample.frames++
     sample.bytes += frame.fragment.length

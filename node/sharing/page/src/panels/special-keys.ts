@@ -1,6 +1,8 @@
 // The Keys panel: keys that a phone lacks, and shortcuts that the guest's own browser or desktop would intercept.
+
 import { byId, create, keyboardField } from "../dom.ts"
 import { commitComposition, stroke } from "../input/keyboard.ts"
+import { _ } from "../language/catalogue.ts"
 
 /** A button's label, the key that it sends, and the modifiers. */
 type Key = [label: string, key: string, modifiers?: string]
@@ -9,12 +11,12 @@ const GROUPS: Record<string, Key[]> = {
   "plain-keys": [
     ["Esc", "Escape"],
     ["Tab", "Tab"],
-    ["Insert", "Insert"],
-    ["Delete", "Delete"],
-    ["Home", "Home"],
-    ["End", "End"],
-    ["PgUp", "PageUp"],
-    ["PgDn", "PageDown"],
+    [_("Insert"), "Insert"],
+    [_("Delete"), "Delete"],
+    [_("Home"), "Home"],
+    [_("End"), "End"],
+    [_("PgUp"), "PageUp"],
+    [_("PgDn"), "PageDown"],
     ["←", "ArrowLeft"],
     ["↑", "ArrowUp"],
     ["↓", "ArrowDown"],
@@ -22,24 +24,24 @@ const GROUPS: Record<string, Key[]> = {
   ],
   "function-keys": Array.from({ length: 12 }, (_, at) => [`F${at + 1}`, `F${at + 1}`]),
   shortcuts: [
-    ["Ctrl+T", "t", "c"],
-    ["Ctrl+W", "w", "c"],
-    ["Ctrl+N", "n", "c"],
-    ["Ctrl+Q", "q", "c"],
-    ["Ctrl+Shift+T", "t", "cs"],
-    ["Ctrl+Tab", "Tab", "c"],
+    [_("Ctrl+T"), "t", "c"],
+    [_("Ctrl+W"), "w", "c"],
+    [_("Ctrl+N"), "n", "c"],
+    [_("Ctrl+Q"), "q", "c"],
+    [_("Ctrl+Shift+T"), "t", "cs"],
+    [_("Ctrl+Tab"), "Tab", "c"],
     ["Alt+Tab", "Tab", "a"],
     ["Alt+F4", "F4", "a"],
     ["Super", "Super_L"],
-    ["Menu", "ContextMenu"],
-    ["Print Screen", "Print"],
-    ["Ctrl+Alt+Delete", "Delete", "ca"],
+    [_("Menu"), "ContextMenu"],
+    [_("Print Screen"), "Print"],
+    [_("Ctrl+Alt+Delete"), "Delete", "ca"],
   ],
   "method-keys": [
-    ["Shift alone", "Shift_L"],
-    ["Shift+Space", " ", "s"],
-    ["Ctrl+Space", " ", "c"],
-    ["Super+Space", " ", "m"],
+    [_("Shift alone"), "Shift_L"],
+    [_("Shift+Space"), " ", "s"],
+    [_("Ctrl+Space"), " ", "c"],
+    [_("Super+Space"), " ", "m"],
     ["Hangul", "HangulMode"],
     ["Hanja", "HanjaMode"],
     ["Zenkaku/Hankaku", "ZenkakuHankaku"],

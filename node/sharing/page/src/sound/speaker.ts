@@ -1,6 +1,9 @@
 // Plays the desktop's sound with a small jitter buffer.
+
 import type { Bytes } from "../bytes.ts"
 import { element, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { parseSound } from "../mp4.ts"
 import { showHint } from "../notices.ts"
 import { onMessage } from "../visit/connection.ts"
@@ -35,7 +38,7 @@ function play(speaker: AudioContext, samples: Samples): void {
 
 function createDecoder(): SoundDecoder {
   if (typeof AudioContext === "undefined") {
-    showHint("no sound: this browser has Web Audio turned off")
+    showHint(_("no sound: this browser has Web Audio turned off"))
     return () => {}
   }
   const speaker = new AudioContext({ sampleRate: SAMPLE_RATE, latencyHint: "interactive" })
@@ -44,7 +47,7 @@ function createDecoder(): SoundDecoder {
   const withFiles = fileDecoder(speaker, {
     play: (samples) => play(speaker, samples),
     failed(reason) {
-      if (!hasReported) showHint(`no sound: ${reason}`)
+      if (!hasReported) showHint(_("no sound: {reason}", { reason: received(reason) }))
       hasReported = true
     },
   })

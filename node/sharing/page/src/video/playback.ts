@@ -1,5 +1,8 @@
 // Chooses a decoder for each segment, and feeds it the desktop's frames.
+
 import { messageOf, setText } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { type Frame, parseFrame, parseSegment, pictureOf, type Segment } from "../mp4.ts"
 import { notify, setStatus } from "../notices.ts"
 import { TileLayer } from "../tiles/layer.ts"
@@ -45,7 +48,10 @@ async function switchDecoder(reason: string): Promise<void> {
   isSwitching = true
   const isFound = await findDecoder()
   isSwitching = false
-  if (!isFound) endVisit(`this browser cannot decode the video (${reason}): use a current Firefox, Chromium or Safari`)
+  if (!isFound)
+    endVisit(
+      _("this browser cannot decode the video ({reason}): use a current Firefox, Chromium or Safari", { reason }),
+    )
   closeConnection()
 }
 
@@ -54,7 +60,7 @@ function onFailure(reason: string): void {
   if (++failures >= FAILURES_MAX) void switchDecoder(reason)
   else {
     closeConnection() // a new connection starts with a keyframe
-    setStatus(`the video could not be decoded (${reason}); reconnecting`)
+    setStatus(_("the video could not be decoded ({reason}); reconnecting", { reason }))
   }
 }
 
@@ -69,7 +75,7 @@ function outputWith(tiles: TileLayer): DecoderOutput {
       failures = 0
       drawPicture(picture, tiles, first, last)
     },
-    failed: onFailure,
+    failed: (reason) => onFailure(received(reason)),
   }
 }
 
@@ -78,7 +84,12 @@ function createTileLayer(): TileLayer {
   return new TileLayer({
     caughtUp: drawLateTiles,
     failed(reason) {
-      if (!isReported) notify(`Small text may be blurred, because its lossless copy cannot be read (${reason}).`)
+      if (!isReported)
+        notify(
+          _("Small text may be blurred, because its lossless copy cannot be read ({reason}).", {
+            reason: received(reason),
+          }),
+        )
       isReported = true
     },
   })
@@ -95,7 +106,7 @@ function startSegment(segment: Segment): void {
   if (kind?.supports(segment)) {
     const tiles = createTileLayer()
     current = { segment, tiles, decoder: kind.open(segment, outputWith(tiles)) }
-  } else void switchDecoder(`it lacks ${segment.codec}`)
+  } else void switchDecoder(_("it lacks {codec}", { codec: segment.codec }))
 }
 
 function decode(frame: Frame): void {

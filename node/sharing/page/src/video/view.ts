@@ -1,5 +1,7 @@
 // How the canvas is shown: fitted or at 1:1, zoomed by fingers, one monitor or all, and in full screen.
+
 import { byId, canvas, element, onClick, setVisible, stage } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { showHint } from "../notices.ts"
 import { recall, remember } from "../storage.ts"
 import { onJson } from "../visit/connection.ts"
@@ -148,8 +150,8 @@ async function toggleFullScreen(): Promise<void> {
   )
   showHint(
     isLocked || hasChromiumLock
-      ? "Esc now goes to the desktop: to leave full screen, hold it down or press Full screen"
-      : "in this browser Esc leaves full screen and Ctrl+W closes the tab, so send them from the Keys panel",
+      ? _("Esc now goes to the desktop: to leave full screen, hold it down or press Full screen")
+      : _("in this browser Esc leaves full screen and Ctrl+W closes the tab, so send them from the Keys panel"),
   )
 }
 
@@ -157,7 +159,10 @@ function setMonitors(all: Monitor[]): void {
   if (JSON.stringify(all) === JSON.stringify(monitors)) return // the guest may have the list open
   monitors = all
   const names = all.length > 1 ? ["All monitors", ...all.map((one) => one.name)] : []
-  monitorList.replaceChildren(...names.map((name) => new Option(name, name, false, name === recall("monitor"))))
+  const labels = [_("All monitors"), ...all.map((one) => one.name)]
+  monitorList.replaceChildren(
+    ...names.map((name, at) => new Option(labels[at], name, false, name === recall("monitor"))),
+  )
   monitorList.hidden = !names.length
 }
 
@@ -167,7 +172,7 @@ export function setUpView(): void {
   new ResizeObserver(fit).observe(stage)
   addEventListener("resize", fit) // the pixel ratio may have changed
   onClick("scale", toggleActualSize)
-  onClick("fullscreen", () => toggleFullScreen().catch(() => showHint("the browser does not allow full screen")))
+  onClick("fullscreen", () => toggleFullScreen().catch(() => showHint(_("the browser does not allow full screen"))))
   setVisible("fullscreen", Boolean(document.fullscreenEnabled))
   document.addEventListener("fullscreenchange", () =>
     byId("fullscreen").setAttribute("aria-pressed", String(Boolean(document.fullscreenElement))),

@@ -1,7 +1,10 @@
 // The connection to the desktop: sends and dispatches messages, and reconnects until the visit ends.
+
 import { type Bytes, fromUtf8, join, utf8 } from "../bytes.ts"
 import { Bundle, type CircuitUrl } from "../circuits/bundle.ts"
 import { setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { dismissNote, hideCard, setStatus, showCard } from "../notices.ts"
 import { Kind, type Rights, type Welcome } from "./protocol.ts"
 import { emit, offers, update, visit } from "./state.ts"
@@ -94,14 +97,14 @@ export function closeConnection(): void {
 }
 
 /** End the visit. The connection stays open for the owner's last statement. `button` labels a way back, if any. */
-export function endVisit(reason: string, { title = "The visit has ended", button = "" } = {}): void {
+export function endVisit(reason: string, { title = _("The visit has ended"), button = "" } = {}): void {
   if (visit.isOver) return
   clearTimeout(retryTimer)
   update({ isOver: true, allowed: [] })
   emit("ended")
   setStatus(reason)
   showCard(title, reason)
-  const label = route.signOut ? "Sign in again" : button
+  const label = route.signOut ? _("Sign in again") : button
   setVisible("card-sign-in", Boolean(route.signOut))
   setText("here", label)
   setVisible("here", Boolean(label))
@@ -111,7 +114,7 @@ export function endVisit(reason: string, { title = "The visit has ended", button
 export function connect(): void {
   closeConnection()
   clearTimeout(retryTimer)
-  if (visit.isOver) showCard("Connecting…", "")
+  if (visit.isOver) showCard(_("Connecting…"), "")
   setVisible("here", false)
   hasExpired = false
   update({ isOver: false })
@@ -159,18 +162,18 @@ function onClosed(code: number, reason: string): void {
   emit("closed")
   if (visit.isOver) return
   if (code === REPLACED) {
-    endVisit("this desktop is now shown in another tab", {
-      title: "Moved to another tab",
-      button: "Reconnect in this tab",
+    endVisit(_("this desktop is now shown in another tab"), {
+      title: _("Moved to another tab"),
+      button: _("Reconnect in this tab"),
     })
     return
   }
-  scheduleRetry(reason)
+  scheduleRetry(received(reason))
 }
 
 function scheduleRetry(reason: string): void {
   if (!attempts) failingSince = performance.now()
-  setStatus(`${reason || "the connection was lost"}; reconnecting`)
+  setStatus(_("{reason}; reconnecting", { reason: reason || _("the connection was lost") }))
   const failure = { reason, attempts: attempts++, elapsedMs: performance.now() - failingSince, hasResponded }
   retryTimer = setTimeout(retry, route.retry(failure))
 }
@@ -201,8 +204,8 @@ function setWaiting(isWaiting: boolean): void {
   if (visit.isOver || (isWaiting ? visit.isWaiting : visit.isAdmitted)) return
   update({ isWaiting, isAdmitted: !isWaiting })
   if (isWaiting) {
-    setStatus("waiting for the owner to admit you")
-    showCard("Waiting for the owner to admit you", "The desktop appears here once they have. Keep this tab open")
+    setStatus(_("waiting for the owner to admit you"))
+    showCard(_("Waiting for the owner to admit you"), _("The desktop appears here once they have. Keep this tab open"))
   } else {
     hideCard()
     emit("admitted")
@@ -218,8 +221,8 @@ function onRights(rights: Rights): void {
 }
 
 function onRefusal(reason: string): void {
-  if (hasExpired) endVisit(reason, { title: "No answer in time", button: "Retry" })
-  else endVisit(reason, wasAdmitted ? {} : { title: "Cannot open the desktop" })
+  if (hasExpired) endVisit(reason, { title: _("No answer in time"), button: _("Retry") })
+  else endVisit(reason, wasAdmitted ? {} : { title: _("Cannot open the desktop") })
 }
 
 /** Connect by this route, and keep reconnecting. */
@@ -227,6 +230,6 @@ export function startVisit(chosen: Route): void {
   route = chosen
   onJson(Kind.welcome, onWelcome)
   onJson(Kind.rights, onRights)
-  onJson(Kind.no, onRefusal)
+  onJson(Kind.no, (reason: string) => onRefusal(received(reason)))
   connect()
 }

@@ -1,11 +1,15 @@
 // The dialog in which the guest agrees to the recording and the policy before anything is signed.
+
 import { byId, create, element, setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
 import { on, visit } from "./state.ts"
 
 export interface ConsentRequest {
   terms: string
   /** The sentences of the owner's policy, if there is one. */
   policy: string[]
+  /** The names of the archives that get a copy. The signature does not cover them, so they are shown apart. */
+  archives: string[]
   /** The owner's key in hex. A guest by link has seen it nowhere else, and is also asked for a name. */
   owner?: string
   onAgree(name: string): void
@@ -29,6 +33,9 @@ export function askConsent(request: ConsentRequest): void {
   setText("terms", request.terms)
   byId("rules").replaceChildren(...request.policy.map((sentence) => create("li", {}, sentence)))
   setVisible("rules", request.policy.length > 0)
+  const copies = request.archives.map((name) => _("A copy of the recording goes to the archive “{name}”.", { name }))
+  byId("archives").replaceChildren(...copies.map((sentence) => create("li", {}, sentence)))
+  setVisible("unsigned", copies.length > 0)
   setText("consent-code", visit.code)
   setVisible("consent-check", Boolean(visit.code))
   setText("consent-owner", request.owner?.slice(0, 16) ?? "")

@@ -1,6 +1,9 @@
 // Checks the owner's delivery statements against what has arrived, and lets the guest save both as a file.
-import { type Bytes, formatSize, hex, isZero, join, same, unhex } from "../bytes.ts"
+
+import { type Bytes, hex, isZero, join, same, unhex } from "../bytes.ts"
 import { byId, messageOf, onClick, saveFile, setEnabled, setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { formatSize } from "../language/formats.ts"
 import { type Frame, taggedBox } from "../mp4.ts"
 import { dismissNote, notify } from "../notices.ts"
 import { type Delivery, hash, openDelivery, type Session } from "../proofs.ts"
@@ -37,7 +40,9 @@ let onStatement: (delivery: Delivery) => void = () => {}
 function reportProblem(cause: string): void {
   if (cause === problem) return
   problem = cause
-  const message = `Your file of this visit is incomplete: ${cause}. It holds only what the owner has signed.`
+  const message = _("Your file of this visit is incomplete: {reason}. It holds only what the owner has signed.", {
+    reason: cause,
+  })
   setText("evidence-problem", message)
   notify(message, true)
 }
@@ -64,7 +69,7 @@ function addItem(item: Item): void {
   const isFull = unsignedBytes > UNSIGNED_BYTES_MAX
   // A pause makes the video's time jump, and leaves only a few frames unsigned.
   if (isFull || (isOverdue && unsigned.length > OVERDUE_MS / 1000))
-    reportProblem("the owner is not signing what is sent to you")
+    reportProblem(_("the owner is not signing what is sent to you"))
   if (isFull) stopCollecting()
 }
 
@@ -72,14 +77,14 @@ function addItem(item: Item): void {
 function check(delivery: Delivery, of: Session, items: Item[]): void {
   const names = ["owner", "session", "network"] as const
   if (!names.every((name) => same(delivery[name], of[name])) || hex(delivery.guest) !== visit.guestKey)
-    throw new Error("it is for another visit")
+    throw new Error(_("it is for another visit"))
   const digest = hash(items.map((item) => (item.video ? digestOf(item.video.frame) : hash([item.content]))))
   if (items.length !== delivery.items || !same(digest, delivery.digest))
-    throw new Error("it does not match what you received")
+    throw new Error(_("it does not match what you received"))
   const videos = items.flatMap((item) => item.video ?? [])
   const headers = [...new Set(videos.map((video) => video.header))]
   const isRight = headers.length ? headers.every((one) => same(hash([one]), delivery.header)) : isZero(delivery.header)
-  if (!isRight || delivery.keyframe !== Boolean(videos[0]?.frame.isKey)) throw new Error("it describes other video")
+  if (!isRight || delivery.keyframe !== Boolean(videos[0]?.frame.isKey)) throw new Error(_("it describes other video"))
 }
 
 function onDelivery(signed: Bytes): void {
@@ -94,7 +99,7 @@ function onDelivery(signed: Bytes): void {
   } catch (error) {
     // The next statement's items can no longer be told, so only a new connection starts afresh.
     stopCollecting()
-    reportProblem(`the owner sent an invalid statement (${messageOf(error)})`)
+    reportProblem(_("the owner sent an invalid statement ({reason})", { reason: messageOf(error) }))
   }
 }
 
@@ -107,10 +112,18 @@ function store(delivery: Delivery, items: Item[], signed: Bytes): void {
   if (isDropping && !hasDropped) {
     hasDropped = true
     const limit = formatSize(FILE_BYTES_MAX)
-    notify(`Your file of this visit has reached ${limit}, so its oldest video is being dropped. Press Save.`, true)
+    notify(
+      _("Your file of this visit has reached {size}, so its oldest video is being dropped. Press Save.", {
+        size: limit,
+      }),
+      true,
+    )
   } else if (visitFile.size >= PART_BYTES && !hasAskedToSave && !visitFile.isUnconfirmed) {
     hasAskedToSave = true
-    notify(`Your file of this visit has reached ${formatSize(PART_BYTES)}. Press Save to store this part.`, true)
+    notify(
+      _("Your file of this visit has reached {size}. Press Save to store this part.", { size: formatSize(PART_BYTES) }),
+      true,
+    )
   }
   show()
 }
@@ -129,7 +142,10 @@ function save(): void {
   saveFile(`lucid-visit-${sessionName}-${LOADED}-part${part}.mp4`, content)
   hasAskedToSave = hasDropped = false
   if (visitFile.isUnconfirmed)
-    notify(`Once part ${part} is on your disk, press “Part is saved” to free its memory. Otherwise save again.`, true)
+    notify(
+      _("Once part {part} is on your disk, press “Part is saved” to free its memory. Otherwise save again.", { part }),
+      true,
+    )
   show()
 }
 

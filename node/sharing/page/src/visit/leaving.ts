@@ -1,6 +1,8 @@
 // Disconnecting, returning, and the warnings before the tab closes or the desktop's only application does.
+
 import { create, onClick, setEnabled } from "../dom.ts"
 import { sequence } from "../input/delivery.ts"
+import { _ } from "../language/catalogue.ts"
 import { dismissNote, isNoteShown, notify } from "../notices.ts"
 import { closeConnection, connect, currentRoute, endVisit } from "./connection.ts"
 import { awaitLastStatement, visitFile } from "./evidence.ts"
@@ -8,12 +10,17 @@ import { offers, on, visit } from "./state.ts"
 
 /** A statement is due every 5 seconds. */
 const LAST_STATEMENT_MS = 6000
-const LOSS = "and unsaved work is then lost."
-const ON_ARRIVAL = `Save before you leave, in the application’s own menu: it is closed after your visit, ${LOSS}`
-const WHILE_AWAY = `The application is closed after two minutes without a connection, ${LOSS}`
-const ON_LOSS = `The connection is lost. ${WHILE_AWAY}`
-const ON_CLOSING = `Save before you close this tab, in the application’s own menu. ${WHILE_AWAY}`
-const WHILE_FINISHING = "Disconnecting once your last input has arrived. To leave without it, press Disconnect again."
+const ON_ARRIVAL = _(
+  "Save before you leave, in the application’s own menu: it is closed after your visit, and unsaved work is then lost.",
+)
+const WHILE_AWAY = _("The application is closed after two minutes without a connection, and unsaved work is then lost.")
+const ON_LOSS = _("The connection is lost. {warning}", { warning: WHILE_AWAY })
+const ON_CLOSING = _("Save before you close this tab, in the application’s own menu. {warning}", {
+  warning: WHILE_AWAY,
+})
+const WHILE_FINISHING = _(
+  "Disconnecting once your last input has arrived. To leave without it, press Disconnect again.",
+)
 const POLL_MS = 100
 
 let connections = 0
@@ -32,7 +39,7 @@ async function finishInput(): Promise<boolean> {
 async function disconnect(): Promise<void> {
   if (sequence.waiting && !isFinishing && !(await finishInput())) return
   const current = connections
-  endVisit("you have disconnected", { title: "Disconnected", button: "Reconnect in this tab" })
+  endVisit(_("you have disconnected"), { title: _("Disconnected"), button: _("Reconnect in this tab") })
   if (visit.isAdmitted) await awaitLastStatement(LAST_STATEMENT_MS)
   if (visit.isOver && connections === current) closeConnection()
   currentRoute().signOut?.()
@@ -43,17 +50,19 @@ const risksWork = (): boolean => offers("application") && !visit.isObserver && !
 
 /** Return the function that asks before disconnecting. */
 function createQuestion(): () => void {
-  const title = "Have you saved your work?"
+  const title = _("Have you saved your work?")
   const text = create("p")
-  const stay = create("button", { id: "stay", className: "primary" }, "Stay")
-  const leave = create("button", { id: "leave", onclick: disconnect }, "Disconnect")
+  const stay = create("button", { id: "stay", className: "primary" }, _("Stay"))
+  const leave = create("button", { id: "leave", onclick: disconnect }, _("Disconnect"))
   const buttons = create("div", { className: "row end" }, stay, leave)
   const dialog = create("dialog", { ariaLabel: title }, create("h2", {}, title), text, buttons)
   document.body.append(dialog)
   for (const button of [stay, leave]) button.addEventListener("click", () => dialog.close())
   on("ended", () => dialog.close())
   return () => {
-    text.textContent = currentRoute().signOut ? `Disconnecting closes the application, ${LOSS}` : WHILE_AWAY
+    text.textContent = currentRoute().signOut
+      ? _("Disconnecting closes the application, and unsaved work is then lost.")
+      : WHILE_AWAY
     dialog.showModal()
   }
 }

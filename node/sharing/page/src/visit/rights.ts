@@ -1,5 +1,8 @@
 // The guest's rights and the recording indicator in the toolbar.
+
 import { byId, canvas, onClick, setText, setVisible } from "../dom.ts"
+import { _ } from "../language/catalogue.ts"
+import { received } from "../language/received.ts"
 import { setStatus, showHint } from "../notices.ts"
 import { send } from "./connection.ts"
 import { Kind, type Right, type Rights } from "./protocol.ts"
@@ -18,25 +21,30 @@ let asked: Right[] = []
 let refusals: NonNullable<Rights["refused"]> = {}
 let described = ""
 
+/** The catalogue has the name of every right. */
+const namesOf = (rights: Right[]): string => rights.map((right) => _(right)).join(", ")
+
 function describeRights(isOwnerActive: boolean): string {
   if (visit.suspended) return visit.suspended
-  if (visit.isObserver) return "view only: you are an observer"
-  if (isOwnerActive) return "the owner is using the desktop: your input waits"
-  if (visit.allowed.length) return `you may use: ${visit.allowed.join(", ")}`
-  return isPossible("keyboard") || isPossible("mouse") ? "view only; you can ask for more rights" : "view only"
+  if (visit.isObserver) return _("view only: you are an observer")
+  if (isOwnerActive) return _("the owner is using the desktop: your input waits")
+  if (visit.allowed.length) return _("you may use: {rights}", { rights: namesOf(visit.allowed) })
+  return isPossible("keyboard") || isPossible("mouse") ? _("view only; you can ask for more rights") : _("view only")
 }
 
 /** Say why the owner cannot grant a right in this session. */
 export function describeRefusal(right: Right): string {
-  if (refusals[right]) return `${right} cannot be allowed, because ${refusals[right]}`
-  return `the policy of this session never allows${right === "paste" ? " pasting" : `: ${right}`}`
+  const reason = refusals[right]
+  if (reason) return _("{right} cannot be allowed, because {reason}", { right: _(right), reason: received(reason) })
+  if (right === "paste") return _("the policy of this session never allows pasting")
+  return _("the policy of this session never allows: {right}", { right: _(right) })
 }
 
 /** Ask the owner for a right, unless the policy or the desktop rules it out. */
 export function requestRight(right: Right): void {
   if (visit.possible.includes(right)) {
     send(Kind.ask, right)
-    showHint(`asked the owner for: ${right}`)
+    showHint(_("asked the owner for: {right}", { right: _(right) }))
   } else showHint(describeRefusal(right))
 }
 
@@ -44,15 +52,20 @@ function reportRefusals(unanswered: Right[]): void {
   // A right that the owner has allowed may still wait for the dialog of their desktop.
   const waiting = [...new Set([...unanswered, ...asked.filter((right) => refusals[right])])]
   const refused = asked.filter((right) => !waiting.includes(right) && !may(right))
-  if (refused.length) showHint(`the owner declined your request: ${refused.join(", ")}`)
+  if (refused.length) showHint(_("the owner declined your request: {rights}", { rights: namesOf(refused) }))
   asked = waiting
+}
+
+function describeSuspension({ suspended, missing }: Rights): string {
+  if (suspended !== undefined) return received(suspended)
+  return missing ? _("there is no video: {reason}", { reason: received(missing) }) : ""
 }
 
 function onRights(rights: Rights): void {
   update({
     allowed: rights.allowed,
     possible: rights.possible ?? [],
-    suspended: rights.suspended ?? (rights.missing ? `there is no video: ${rights.missing}` : ""),
+    suspended: describeSuspension(rights),
     isGap: Boolean(rights.missing) && !rights.paused,
   })
   refusals = rights.refused ?? {}
@@ -61,7 +74,7 @@ function onRights(rights: Rights): void {
   described = description
   if (!visit.suspended) reportRefusals(rights.asked ?? [])
   canvas.style.visibility = rights.paused ? "hidden" : ""
-  setText("recorded", rights.missing ? "not recorded" : "recorded")
+  setText("recorded", rights.missing ? _("not recorded") : _("recorded"))
   byId("recorded").classList.toggle("off", Boolean(rights.missing))
 }
 
