@@ -24,6 +24,13 @@ async def check_page(tab: Browser, words: str) -> None:
     assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == [], words
 
 
+async def check_viewer(tab: Browser, words: str) -> None:
+    """Check a page, and also the size of its targets: axe leaves out that rule of WCAG 2.2 unless it is named."""
+    await check_page(tab, words)
+    small = "axe.run({runOnly: ['target-size']}).then(found => found.violations.flatMap(one => one.nodes))"
+    assert [node["html"] for node in await tab.run(f"return {small}")] == [], words
+
+
 async def _until(tab: Browser, holds: str) -> None:
     await awaited(f"true value of {holds}", lambda: tab.run(holds))
 
