@@ -77,14 +77,13 @@ def notify_call(
     *,
     application: str = "Lucid",
     actions: Sequence[str] = (),
-    replaces: int = 0,
     is_urgent: bool = False,
     stays: bool = False,
 ) -> Any:
     """Return the call that shows one line of text. Unless it is urgent or `stays`, the server decides for how long."""
     arguments = (
         application,
-        replaces,
+        0,
         "video-display",
         title if "body" in capabilities else text,
         html.escape(text, quote=False) if "body-markup" in capabilities else text,

@@ -9,8 +9,8 @@ from node.sharing.indicator import DesktopView, Question, view
 from node.sharing.indicator.owner_desktop import ENDED
 from node.sharing.indicator.view import CONFIRMATION, REQUEST, Choices
 from node.virtual_desktops.x_server import virtual_display
-from tests.system.indicator import click_button, owner_desktop
-from tests.system.notifications import SERVER, click_notification, dunst, private_bus, until_displayed
+from tests.system.indicator import click_button, indicator, owner_desktop
+from tests.system.notifications import SERVER, busctl, click_notification, dunst, private_bus, until_displayed
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
@@ -62,6 +62,36 @@ async def test_notification_action_answers_matching_prompt(tmp_path: Path, monke
         await until_displayed(0)
         await ask(6, "open at the end")
         assert calls.actions == calls.warnings == []
+
+
+async def test_question_is_asked_in_one_place_at_a_time(tmp_path, monkeypatch):
+    async with (
+        virtual_display(800, 600) as display,
+        private_bus(tmp_path, monkeypatch),
+        dunst(display, tmp_path),
+        owner_desktop(display) as (desktop, calls),
+    ):
+
+        async def expect(notifications, button):
+            await until_displayed(notifications)
+            await indicator(display, lambda panel: panel.buttons.keys() & {"answer", "allow"} == {button})
+
+        desktop.show(asking(1, "Allow?"))
+        await expect(1, "answer")
+        desktop.note_page_focus(True)
+        await expect(0, "answer")
+        desktop.note_page_focus(False)
+        await expect(1, "answer")
+        await click_button(display, "answer")
+        await expect(0, "allow")
+        await click_button(display, "allow")
+        await calls.expect((1, "allow"))
+
+        desktop.note_page_focus(True)
+        desktop.show(asking(2, "Confirm?", choices=CONFIRMATION))
+        await expect(1, "answer")
+        await busctl("call", *SERVER, "org.dunstproject.cmd0", "NotificationCloseAll")
+        await expect(0, "allow")
 
 
 async def test_stopping_closes_the_notification(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

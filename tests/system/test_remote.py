@@ -23,6 +23,7 @@ from tests.system.accessibility import (
     zoomed,
 )
 from tests.system.homes import Homes, typed
+from tests.system.indicator import indicator
 from tests.system.programs import Program, program, wait_for_script
 from tests.system.waiting import awaited
 from tests.websocket_client import websocket
@@ -44,10 +45,11 @@ async def acknowledge_frames(guest: WebSocketConnection) -> None:
                 await guest.send_message(b"S" + data[1:5])
 
 
-async def admit(tab: Browser) -> None:
+async def admit(tab: Browser, display: str) -> None:
     """Answer the question that appears without a reload."""
     await wait_for_script(tab, "return document.title.startsWith('(1) ')")
     await tab.says("waiting for admission")
+    await indicator(display, lambda panel: "answer" in panel.buttons)  # the page has the focus, so it alone asks
     assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
     await wait_for_script(tab, f"{SPOKEN}.startsWith('Admit ')")
     async with zoomed(tab):
@@ -123,7 +125,7 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
                     url = (await visiting.until("The desktop is at ")).split()[-1]
                     async with websocket(f"{url}desk") as guest:
                         nursery.start_soon(acknowledge_frames, guest)
-                        await admit(tab)
+                        await admit(tab, display)
                         await sharing.until("has connected.")
                         await check_guest_requests(tab, sharing, guest, received)
                         await tab.press(label="Revoke all permissions")

@@ -45,6 +45,8 @@ class ChatLines(TypedDict):
 CHAT: Final = DaemonCall("chat", NoFields, ChatLines, "List the recent lines of the chat.")
 """It is content of the recording, which those who may list the desktops need not be allowed to read."""
 
+ATTEND: Final = DaemonCall("attend", NoFields, NoFields, "Note that the web UI shows the owner the guests' questions.")
+
 
 class DeviceOffer(TypedDict):
     """The arguments of `device`."""

@@ -22,6 +22,7 @@ from node.sharing.connections.guests import Guest
 from node.sharing.files.shared_folder import SharedFiles
 from node.sharing.host.calls import DeviceOffer
 from node.sharing.host.desktop import SharedDesktop
+from node.sharing.host.page_attention import PageAttention
 from node.sharing.policies.policy import PolicyViolationError, describe_policy
 from node.sharing.protocol import SharingMessageKind
 from node.sharing.reconnecting.agreements import DAYS, DAYS_MAX
@@ -148,6 +149,7 @@ class HostCommandHandler:
         self._on_allow = on_allow
         self._on_executed = on_executed
         self.confirmations = Confirmations[HostCommand](desktop)
+        self.attention = PageAttention()
         self.open_chat: Callable[[], None] | None = None
         """Shows the owner a page on which to write to the guests, if there is one."""
 

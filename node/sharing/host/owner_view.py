@@ -119,6 +119,7 @@ class OwnerView:
             nursery.start_soon(self._announce_outages)
             nursery.start_soon(self._execute_clicks)
             nursery.start_soon(self._follow_pointers)
+            nursery.start_soon(self._orders.attention.follow, self._desktop.note_page_focus)
             with self._shared.chat.listen(self._announce_chat):
                 task_status.started()
                 while True:

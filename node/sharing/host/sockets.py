@@ -15,6 +15,7 @@ from node.runtime.log import EventLog
 from node.runtime.serving import ConnectionServer
 from node.sharing.calls import DeskArguments, DeskResult, DesktopRow
 from node.sharing.host.calls import (
+    ATTEND,
     CHAT,
     DESCRIBE,
     DEVICE,
@@ -87,6 +88,10 @@ async def serve_owner(
     async def chat(_request: Request[NoFields]) -> ChatLines:
         return {"lines": [*commands.desktop.chat.lines]}
 
+    async def attend(_request: Request[NoFields]) -> NoFields:
+        commands.attention.renew()
+        return {}
+
     async def device(request: Request[DeviceOffer]) -> NoFields:
         commands.offer_device(request.args)
         return {}
@@ -100,6 +105,7 @@ async def serve_owner(
     control.register(OBEY, obey)
     control.register(INVITATIONS, invitations)
     control.register(CHAT, chat)
+    control.register(ATTEND, attend)
     control.register(DEVICE, device)
     control.register(FILM, film)
     await control.serve(task_status=task_status)

@@ -71,8 +71,9 @@ class Announcements:
                 await trio.lowlevel.checkpoint()
                 topic = next(iter(self._waiting))
                 title, text = self._waiting.pop(topic)
-                replaces = self._shown[topic].body[0] if topic in self._shown else 0
-                call = _news(title, text, capabilities, STOP, replaces)
+                if topic in self._shown:  # Orca reads a new notification, but not one whose text is replaced
+                    await _close(bus, self._shown.pop(topic), self._on_signal)
+                call = _news(title, text, capabilities, STOP)
                 with trio.CancelScope(shield=True):
                     self._shown[topic] = await call_bus(bus, call, self._on_signal)
         finally:
@@ -93,22 +94,37 @@ async def announce_end(title: str, text: str) -> None:
                 await call_bus(bus, _news(title, text, await server_capabilities(bus)))
 
 
-async def notify(question: Question, on_decision: Callable[[Decision], None], title: str = TITLE) -> None:
-    """Show a question until it is answered or the task is cancelled. Do nothing without a session bus or a server."""
+async def notify(
+    question: Question,
+    on_decision: Callable[[Decision], None],
+    title: str = TITLE,
+    on_unanswerable: Callable[[], None] = lambda: None,
+) -> None:
+    """Show a question until it is answered or the task is cancelled.
+
+    `on_unanswerable` is called if there is no server, if it has no buttons, or if the notification is closed.
+    """
     if (bus := await connect_bus()) is None:
+        on_unanswerable()
         return
     decision = None
     async with bus:
         with suppress(*BUS_FAILURES):
             await listen_to_server(bus)
             capabilities = await server_capabilities(bus)
+            if "actions" not in capabilities:
+                on_unanswerable()
             while decision is None:
-                decision = await _ask(bus, question, capabilities, title)
-    if decision is not None:
+                decision = await _ask(bus, question, capabilities, title, on_unanswerable)
+    if decision is None:
+        on_unanswerable()
+    else:
         on_decision(decision)
 
 
-async def _ask(bus: Any, question: Question, capabilities: list[str], title: str) -> Decision | None:
+async def _ask(
+    bus: Any, question: Question, capabilities: list[str], title: str, on_closed: Callable[[], None]
+) -> Decision | None:
     """Show one notification. Return None if the owner's answer came too early to count, which also closes it."""
     with trio.CancelScope(shield=True):  # a cancellation before the reply would leave the notification open
         reply = await call_bus(bus, _question(title, question.text, capabilities, question.choices))
@@ -120,6 +136,8 @@ async def _ask(bus: Any, question: Question, capabilities: list[str], title: str
             message = await bus.receive()
             if question.blocks_input and closed.matches(message) and message.body == (number, DISMISSED):
                 return "deny"
+            if closed.matches(message) and message.body[0] == number:
+                on_closed()
             for decision, _ in question.choices:
                 if invoked.matches(message) and message.body == (number, decision):
                     return decision if decision not in DELIBERATE or trio.current_time() >= arms_at else None
@@ -127,15 +145,13 @@ async def _ask(bus: Any, question: Question, capabilities: list[str], title: str
         await _close(bus, reply)
 
 
-async def _close(bus: Any, reply: Any) -> None:
+async def _close(bus: Any, reply: Any, on_other: Callable[[Any], None] = lambda _message: None) -> None:
     with trio.move_on_after(CLEANUP_S, shield=True), suppress(*BUS_FAILURES):
-        await close_notification(bus, reply)
+        await close_notification(bus, reply, on_other)
 
 
-def _news(title: str, text: str, capabilities: list[str], actions: Sequence[str] = (), replaces: int = 0) -> Any:
-    return notify_call(
-        title, plain_text(text), capabilities, application=APPLICATION, actions=actions, replaces=replaces
-    )
+def _news(title: str, text: str, capabilities: list[str], actions: Sequence[str] = ()) -> Any:
+    return notify_call(title, plain_text(text), capabilities, application=APPLICATION, actions=actions)
 
 
 def _question(title: str, text: str, capabilities: list[str], choices: Choices) -> Any:

@@ -1,4 +1,8 @@
-"""Connects the indicator, the notifications and the hotkey to a session that runs in trio."""
+"""Connects the indicator, the notifications and the hotkey to a session that runs in trio.
+
+A question is asked in one place: on Live now while that has the focus, or else in a notification, which a screen reader
+can read. The indicator takes it over if the notification cannot answer it, or if the owner presses Answer here.
+"""
 
 import math
 import socket
@@ -11,7 +15,16 @@ import trio
 
 from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
 from node.sharing.indicator.notification import RECORDING_TITLE, TITLE, Announcements, announce_end, notify
-from node.sharing.indicator.view import Action, Decision, DesktopView, Pointer, Question, SharedArea, Shortcut
+from node.sharing.indicator.view import (
+    CONFIRMATION,
+    Action,
+    Decision,
+    DesktopView,
+    Pointer,
+    Question,
+    SharedArea,
+    Shortcut,
+)
 
 START_S: Final = 10.0
 STOP_S: Final = 2.0
@@ -42,7 +55,10 @@ class OwnerDesktop:
         self._area = area or SharedArea()
         self._pointers: Mapping[bytes, Pointer] = {}
         self._view = DesktopView((), None, "")
-        self._question_changed = trio.Event()
+        self._prompt_changed = trio.Event()
+        self._page_has_focus = False
+        self._is_taken_over = self._is_unanswerable = False
+        """Whether the owner has moved the open question to the indicator, and whether its notification has failed."""
         self._waker: socket.socket | None = None
         self._ready = trio.Event()
         self._warnings = set[str]()
@@ -71,9 +87,35 @@ class OwnerDesktop:
         previous = self._view
         self._view = view
         if view.question != previous.question:
-            self._question_changed.set()
+            self._is_taken_over = False
+            self._ask_anew()
         if view != previous:
             self._wake()
+
+    def note_page_focus(self, has_focus: bool) -> None:
+        """Note whether the owner is looking at Live now."""
+        was_on_page = self._is_on_page
+        self._page_has_focus = has_focus
+        if self._is_on_page != was_on_page:
+            self._ask_anew()
+
+    @property
+    def _is_on_page(self) -> bool:
+        """The page shows all questions of guests, but only those confirmations that it has caused itself."""
+        question = self._view.question
+        return self._page_has_focus and question is not None and question.choices != CONFIRMATION
+
+    def _ask_anew(self) -> None:
+        self._is_unanswerable = False
+        self._prompt_changed.set()
+        self._wake()
+
+    def _on_unanswerable(self) -> None:
+        self._is_unanswerable = True
+        self._wake()
+
+    def _indicator_view(self) -> DesktopView:
+        return self._view._replace(is_asked_elsewhere=not (self._is_taken_over or self._is_unanswerable))
 
     def point(self, pointers: Mapping[bytes, Pointer]) -> None:
         """Set the places at which guests point, by their nodes. This never blocks."""
@@ -118,7 +160,7 @@ class OwnerDesktop:
         self._waker.setblocking(False)
         callbacks = self._on_action, self._on_ready, self._warn_once, self._on_indicator
         handlers = (partial(in_trio, callback) for callback in callbacks)
-        state = lambda: self._view, lambda: self._pointers
+        state = self._indicator_view, lambda: self._pointers
         loop = DisplayLoop(self._display, self._area, wakeups, DisplayCallbacks(*state, *handlers))
         trio.lowlevel.start_thread_soon(loop.run, lambda outcome: on_exit(outcome.unwrap), name="indicator")
         try:
@@ -132,13 +174,14 @@ class OwnerDesktop:
 
     async def _run_notifications(self) -> None:
         while True:
-            self._question_changed = trio.Event()
+            self._prompt_changed = trio.Event()
             async with trio.open_nursery() as nursery:
-                if (question := self._view.question) is not None:
-                    nursery.start_soon(notify, question, partial(self._on_action, question=question))
+                if (question := self._view.question) is not None and not (self._is_on_page or self._is_taken_over):
+                    on_decision = partial(self._on_action, question=question)
+                    nursery.start_soon(notify, question, on_decision, TITLE, self._on_unanswerable)
                 else:  # GNOME shows one notification at a time, so an announcement would hold a question back
                     nursery.start_soon(self._announcements.show)
-                await self._question_changed.wait()
+                await self._prompt_changed.wait()
                 nursery.cancel_scope.cancel()
 
     async def _announce_end(self) -> None:
@@ -156,6 +199,9 @@ class OwnerDesktop:
                 self._on_revoke()
             case "copy" | "record" | "reply" | "dismiss":
                 self._shortcuts[action]()
+            case "answer":
+                self._is_taken_over = True
+                self._ask_anew()
             case "move":
                 pass
             case _ if question is not None and question == self._view.question:

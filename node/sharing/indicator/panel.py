@@ -58,7 +58,9 @@ def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPosition, *, is_a
         builder.add_chat(view)
         builder.add_chat_buttons(view)
     builder.add_notices(view)
-    if view.question is not None:
+    if view.question is not None and view.is_asked_elsewhere:
+        builder.add_buttons({"answer": "Answer here"})
+    elif view.question is not None:
         builder.add_question(view.question, is_armed=is_armed)
     if placement.is_at_top:
         builder.add_chat_buttons(view)
@@ -113,13 +115,13 @@ class _PanelBuilder:
         for notice in view.notices:
             self._add_paragraph(Label(notice, self._font, lines=QUESTION_LINES_MAX))
             self.y += self._gap
-        self._add_buttons({"copy": view.copy_label, "record": "Record from now" * view.awaits_guest})
+        self.add_buttons({"copy": view.copy_label, "record": "Record from now" * view.awaits_guest})
 
     def add_chat_buttons(self, view: DesktopView) -> None:
         if view.chat:
             if not view.can_reply:
                 self._add_paragraph(Label(REPLY_BY_COMMAND, self._font, lines=2))
-            self._add_buttons({"dismiss": "Dismiss", "reply": "Reply" * view.can_reply})
+            self.add_buttons({"dismiss": "Dismiss", "reply": "Reply" * view.can_reply})
 
     def add_chat(self, view: DesktopView) -> None:
         """Draw each message below its author and indented, so that it cannot pass for a notice or a question."""
@@ -132,7 +134,7 @@ class _PanelBuilder:
             self._add_paragraph(Label(plain_text(line.text), self._font, lines=CHAT_LINES), indent)
             self.y += self._gap
 
-    def _add_buttons(self, labels: dict[Action, str]) -> None:
+    def add_buttons(self, labels: dict[Action, str]) -> None:
         """Add a row of those buttons that have a label, from the right."""
         left = self._right
         for action, text in labels.items():

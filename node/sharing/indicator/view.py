@@ -6,7 +6,7 @@ from typing import Final, Literal, NamedTuple
 Decision = Literal["allow", "once", "deny", "watch", "control", "full", "refuse"]
 Shortcut = Literal["copy", "record", "reply", "dismiss"]
 """The buttons below the notices and beside the chat."""
-Action = Literal["stop", "revoke", "move"] | Shortcut | Decision
+Action = Literal["stop", "revoke", "move", "answer"] | Shortcut | Decision
 Choices = tuple[tuple[Decision, str], ...]
 """The answers to a question with their labels, in the order of the buttons."""
 
@@ -94,6 +94,8 @@ class DesktopView(NamedTuple):
     """Whether a button opens a page on which to answer them."""
     is_separate: bool = False
     """Whether guests see a virtual desktop, and not the screen that shows this indicator."""
+    is_asked_elsewhere: bool = False
+    """Whether a notification or the web UI asks the question. The indicator then only offers to take it over."""
 
     @property
     def title(self) -> str:

@@ -17,7 +17,7 @@ from node.jobs.options import SHARE
 from node.jobs.requests import is_headless_service
 from node.sessions.recording.pause_control import PAUSED, missing_video, recorder_state, screen_recorders
 from node.sharing.calls import DESK, DESK_VERBS, DESKS, ChatLine, DeskArguments, DesktopRow, ListedGuestRow
-from node.sharing.host.calls import CHAT
+from node.sharing.host.calls import ATTEND, CHAT
 from node.sharing.managing.desktop_api import OVER, call_desktop, find_owner_socket, stream_live_video
 from node.web.accounts import Scope
 from node.web.auth import Form, may_be_remote, needs, still_has_scope
@@ -120,6 +120,15 @@ async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -
                 yield part
 
     return StreamedBody(parts(), media_type="video/mp4")
+
+
+@router.post("/remote/focus", dependencies=[needs(Scope.OPERATE), NOT_LOGGED])
+async def note_focus(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
+    """Tell a shared desktop that this page has the focus, so that a waiting guest raises no second prompt."""
+    if not may_be_remote(request):  # someone elsewhere must not silence the prompts of whoever sits at the desktop
+        with suppress(CommandError):  # it is ending, or belongs to a release without this call
+            await call_desktop(find_owner_socket(ask.home, sent["session"], OVER), ATTEND, NoFields())
+    return Response(status_code=204)
 
 
 @router.post("/remote", dependencies=[needs(Scope.OPERATE), logs("desk", *DESK_VERBS), forms_on("/remote", 409)])

@@ -36,11 +36,14 @@ OWN_LOGIN = {"/login", "/link/{secret}", "/logout"} | {
     f"/settings/account/{part}" for part in ("passphrase", "authenticator", "recovery")
 }
 """The routes that change nothing but the client's own login or credentials."""
+REPORTS_FOCUS = "/remote/focus"
+"""It is sent every two seconds, and changes only where a question appears."""
 
 
 def changing_routes(client: httpx.AsyncClient) -> list[tuple[str, str]]:
     routes = iter_route_contexts(client.app.routes)
     endpoints = [(method, route.path) for route in routes for method in (route.methods or set()) - {"GET", "HEAD"}]
+    endpoints.remove(("POST", REPORTS_FOCUS))
     assert len(endpoints) > 30
     client.app.state.pace = RequestRateLimiter(10_000, 10_000)
     return endpoints
@@ -54,7 +57,8 @@ async def test_every_route_declares_its_entry(tmp_path: Path) -> None:
     assert len(routes) > 130
     assert [route.path for route in routes if declared_log(route) is UNDECLARED] == ["/forgotten"]
     before_restore = {"/setup/restore", "/setup/restore/choose", "/setup/restore/leave"}  # there is no log yet
-    changes = [declared_log(route) for route in routes if route.methods != {"GET"} and route.path not in before_restore]
+    unlogged = {*before_restore, REPORTS_FOCUS}
+    changes = [declared_log(route) for route in routes if route.methods != {"GET"} and route.path not in unlogged]
     assert all(change.action and change.once_per is None for change in changes)
     assert {change.action_for(verb) for change in changes for verb in ("", *change.verbs)} >= ESSENTIAL
 

@@ -143,6 +143,14 @@
     setTimeout(() => { busy = false; if (due) { due = false; refresh() } }, away.textContent ? RETRY_MS : Math.max(SETTLE_MS, Date.now() - began))
   }
 
+  // While this page has the focus it asks the guests' questions, and the desktop does not.
+  function reportFocus() {
+    if (isOut || document.hidden || !document.hasFocus()) return
+    for (const form of main.querySelectorAll("[data-reports-focus]")) {
+      fetch(form.action, { method: "POST", body: new URLSearchParams(new FormData(form)) }).catch(() => {})
+    }
+  }
+
   function listen() {
     if (isOut) return
     stream?.close()
@@ -174,5 +182,7 @@
   setInterval(() => { if (document.hidden && !isOut) countRequests().catch(() => {}) }, HIDDEN_MS)
   // Recorders and jobs are separate processes, whose changes the node does not report.
   setInterval(() => { if (!document.hidden && !isOut && main.querySelector("[data-poll]")) refresh() }, POLL_MS)
+  setInterval(reportFocus, POLL_MS)
+  addEventListener("focus", reportFocus)
   listen()
 }

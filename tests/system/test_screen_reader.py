@@ -1,0 +1,183 @@
+"""An owner with Orca and no mouse admits a guest, who types Korean in Firefox on a slow link, and revokes a right."""
+
+import os
+import re
+import signal
+import subprocess
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+import trio
+
+from node.home.data_directory import Home
+from node.virtual_desktops.x_server import virtual_display
+from node.web.accounts import Accounts
+from pipeline.child import child
+from tests.bench.line import line
+from tests.reservations import free_port
+from tests.system.homes import Homes
+from tests.system.indicator import find_indicator
+from tests.system.input_methods import KEYS, ROUNDS, TEXT, input_method
+from tests.system.notifications import SERVER, busctl, private_bus
+from tests.system.programs import program
+from tests.system.waiting import awaited, within
+from tests.windowed import REAL_FOCUS, windowed, xdotool
+
+pytestmark = [pytest.mark.system, pytest.mark.long]
+
+GUEST, OWNER = 0, 1
+NOTIFICATION_SERVER = "/usr/lib/mate-notification-daemon/mate-notification-daemon"
+LICENSE = Path(__file__).parents[2] / "LICENSE"
+SCROLLS = f'while :; do while read -r line; do echo "$line"; sleep 0.1; done < {LICENSE}; done'
+
+
+class Speech:
+    """What Orca says, according to its log."""
+
+    def __init__(self):
+        self.sentences, self._heard = [], 0
+
+    async def follow(self, log):
+        pending = b""
+        async for data in log:
+            *lines, pending = (pending + data).split(b"\n")
+            self.sentences += re.findall(r"SPEECH OUTPUT: '(.*?)' ?\[?\{", b"\n".join(lines).decode(errors="replace"))
+
+    def has_said(self, words):
+        """Return whether the words were said since the last that were found."""
+        for number in range(self._heard, len(self.sentences)):
+            if words in self.sentences[number]:
+                self._heard = number + 1
+                return True
+        return False
+
+    async def says(self, words):
+        with within(lambda: f"Orca has not said {words!r}, but {self.sentences[self._heard :]}"):
+            while not self.has_said(words):
+                await trio.sleep(0.1)
+
+    async def tab_to(self, display, words, key="Tab"):
+        for _ in range(40):
+            self._heard = len(self.sentences)
+            await xdotool(display, "key", key)
+            await awaited("a word of Orca", lambda: len(self.sentences) > self._heard)
+            await trio.sleep(0.3)
+            if self.has_said(words):
+                return
+        raise AssertionError(f"Orca never said {words!r}: {self.sentences}")
+
+
+@asynccontextmanager
+async def process_group(*command, **options):
+    process = await trio.lowlevel.open_process(["env", "PATH=/usr/bin:/bin", *command], process_group=0, **options)
+    try:
+        yield
+    finally:
+        os.killpg(process.pid, signal.SIGKILL)
+        with trio.CancelScope(shield=True):
+            await process.wait()
+
+
+@asynccontextmanager
+async def desktop_with_orca(folder, monkeypatch):
+    """Yield Firefox on a desktop that has Orca and MATE's notifications, and Orca's speech."""
+    folder.mkdir(mode=0o700)
+    for variable in ("XDG_RUNTIME_DIR", "XDG_DATA_HOME"):
+        monkeypatch.setenv(variable, str(folder))
+    monkeypatch.setenv("GSETTINGS_BACKEND", "memory")
+    monkeypatch.setenv("GNOME_ACCESSIBILITY", "1")
+    monkeypatch.setenv("SPEECHD_ADDRESS", f"unix_socket:{folder}/no-speakers")
+    monkeypatch.setenv("SPEECHD_CMD", "/bin/false")
+    for variable in ("DISPLAY", "NO_AT_BRIDGE"):
+        monkeypatch.delenv(variable, raising=False)
+    async with private_bus(folder, monkeypatch), AsyncExitStack() as stack:
+        await stack.enter_async_context(process_group("/usr/libexec/at-spi-bus-launcher", "--launch-immediately"))
+        await awaited("accessibility bus", lambda: busctl("status", "org.a11y.Bus"))
+        window = await stack.enter_async_context(windowed("firefox", REAL_FOCUS))
+        monkeypatch.setenv("DISPLAY", window.display)
+        await stack.enter_async_context(process_group(NOTIFICATION_SERVER))
+        await awaited("notification server", lambda: busctl("status", SERVER[0]))
+        reading, writing = os.openpty()  # Orca writes its log by lines only to a terminal
+        stack.callback(os.close, writing)
+        log, speech = await stack.enter_async_context(trio.lowlevel.FdStream(reading)), Speech()
+        orca = process_group("orca", "--debug-file", os.ttyname(writing), stdout=subprocess.DEVNULL)
+        async with orca, trio.open_nursery() as nursery:
+            nursery.start_soon(speech.follow, log)
+            await speech.says("Screen reader on")
+            yield window, speech
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.timeout(1200)
+async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder, monkeypatch):
+    homes, port, received = Homes(folder), free_port(), folder / "received"
+    received.touch()
+    homes.make([GUEST, OWNER])
+    homes.set(OWNER, f'[web]\nlisten = "127.0.0.1:{port}"\n')
+    async with AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+        owner, speech = await enter(desktop_with_orca(folder / "owner", monkeypatch))
+        shared = await enter(virtual_display(1280, 720))
+        xterm = ["env", "LC_ALL=C.UTF-8", "xterm", "-display", shared, "-geometry"]
+        await enter(child([*xterm, "200x40+0+0", "-e", SCROLLS]))
+        await enter(child([*xterm, "200x12+0+540", "-e", f"stty -icanon; cat > {received}"]))
+        for node in (GUEST, OWNER):
+            await enter(homes.daemon(node))
+        await homes.met([GUEST, OWNER])
+        link = Accounts(Home(homes.path(OWNER)).web).create_link("operator")
+        await owner.page.show(f"http://127.0.0.1:{port}/link/{link}")
+        await owner.page.press(label="Sign in")
+        await owner.until("location.pathname === '/' && document.readyState === 'complete'")
+
+        sharing = await enter(program(homes.path(OWNER), "share", "--display", shared, "--admit", "ask"))
+        invitation = (await sharing.until("lucid-node connect ")).split()[-1]
+        await speech.says("Lucid is recording this session from now on.")
+        visiting = await enter(program(homes.path(GUEST), "connect", invitation, "--no-browser"))
+        viewer = urlsplit((await visiting.until("The desktop is at ")).split()[-1])
+        slow = await enter(line(partial(trio.open_tcp_stream, viewer.hostname, viewer.port), 300, 1))
+        switch_to_korean = await enter(input_method("ibus", folder, monkeypatch))
+        guest = await enter(
+            windowed("firefox", REAL_FOCUS | {"network.socket.forcePort": f"{viewer.port}={slow.port}"})
+        )
+        await guest.page.show(viewer.geturl())
+        await speech.says("Admit ")
+
+        await owner.page.show(f"http://127.0.0.1:{port}/remote")
+        await speech.tab_to(owner.display, "Admit with control push button")
+        assert "control" not in find_indicator(shared).buttons
+        await owner.xdotool("key", "Return")
+        await speech.says("has connected.")
+
+        await guest.until("document.querySelector('canvas').width === 1280")
+
+        async def composes():
+            await guest.click("canvas", (600, 620))
+            await trio.run_process(switch_to_korean, check=False, capture_stderr=True)
+            await guest.xdotool("sleep", 0.5, "type", "--delay", 200, "rk ")
+            await trio.sleep(2)
+            return "가 " in received.read_text()
+
+        await awaited("Korean", composes)
+        await guest.xdotool("type", "--delay", 200, f"0{KEYS * ROUNDS}1")
+        await awaited("the last key", lambda: received.read_bytes().endswith(b"1"))
+        assert received.read_text().partition("0")[2] == f"{TEXT * ROUNDS}1"
+
+        await speech.tab_to(owner.display, "Keyboard")
+        await owner.xdotool("key", "space")
+        await sharing.until("may use: mouse.")
+        await speech.says("off")
+        await guest.click("#chat")
+        await guest.click("#chat-text")
+        for text in ("1", "2"):  # the second notification appears while the first is still open
+            await guest.xdotool("key", text, "Return")
+            await speech.says(f"writes: {text}")
+        await visiting.interrupt()
+        await speech.says("has disconnected.")
+        await speech.tab_to(owner.display, "Stop sharing", "shift+Tab")
+        await owner.xdotool("key", "Return")
+        await speech.says("The recording has ended.")
+        assert await sharing.wait() == 0
+        print(*speech.sentences, sep="\n")
