@@ -35,7 +35,7 @@ from tests.node.web.application import new_app
 from tests.node.web.clients import new_code
 from tests.node.web.processes import make_web_process
 from tests.reservations import free_port
-from tests.system.accessibility import check_page, submit
+from tests.system.accessibility import check_page, submit, zoomed
 from tests.system.waiting import awaited
 from tools.manual import backend
 from tools.manual.build import OUTPUT, ROOT, build_manual
@@ -154,6 +154,8 @@ async def test_user_follows_a_warning_to_its_section_and_finds_a_lost_disk_by_se
         await tab.says("Read in the manual")
         await tab.press(f'a[href="{link}"]')
         await check_page(tab, "On this page")
+        async with zoomed(tab):
+            await check_page(tab, "Lucid")
         assert await tab.run("return location.pathname + location.hash") == link
         assert await tab.run("return !location.hash || !!document.querySelector(':target')")
 

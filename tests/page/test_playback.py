@@ -16,7 +16,7 @@ from tests.page.in_browser import BACKSPACE, ENTER, shows, unlock, until
 from tests.page.recordings import MARKUP, WIDE, early_release, shared_desktop, slow_start
 from tests.pipeline.packagings import PHRASE, playable, zipped
 from tests.pipeline.sessions import small
-from tests.system.accessibility import AXE, AXE_VIOLATIONS
+from tests.system.accessibility import AXE, AXE_VIOLATIONS, zoomed
 from tests.system.scenes import LOWER, SCROLLED, UPPER
 
 pytestmark = pytest.mark.system
@@ -117,6 +117,9 @@ async def test_page_plays_a_recording_with_its_audit_trail(kind: str, tmp_path: 
         await check_report(page)
         await check_events(page)
         assert await page.run(axe) == []
+        if kind == "chromium":
+            async with zoomed(page):
+                assert await page.run(axe) == []
         await check_playing(page)
         assert await page.run("return document.images.length") == 0
 

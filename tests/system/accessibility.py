@@ -12,9 +12,9 @@ from tests.system.waiting import awaited, within
 from tests.viewer.build import LIBRARIES
 
 AXE = LIBRARIES / "axe-core" / "axe.min.js"
-AXE_VIOLATIONS = """return axe.run({resultTypes: ['violations']})
+AXE_VIOLATIONS = """return axe.run({rules: {'target-size': {enabled: true}}, resultTypes: ['violations']})
   .then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"""
-"""Runs every rule. `resultTypes` only spares axe the description of each element that passes."""
+"""Runs the usual rules, and WCAG 2.2's size of targets. `resultTypes` spares axe describing the elements that pass."""
 
 
 async def check_page(tab: Browser, words: str) -> None:
@@ -22,13 +22,6 @@ async def check_page(tab: Browser, words: str) -> None:
     await tab.says(words)
     await _until(tab, "return document.readyState === 'complete'")
     assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == [], words
-
-
-async def check_viewer(tab: Browser, words: str) -> None:
-    """Check a page, and also the size of its targets: axe leaves out that rule of WCAG 2.2 unless it is named."""
-    await check_page(tab, words)
-    small = "axe.run({runOnly: ['target-size']}).then(found => found.violations.flatMap(one => one.nodes))"
-    assert [node["html"] for node in await tab.run(f"return {small}")] == [], words
 
 
 async def _until(tab: Browser, holds: str) -> None:

@@ -13,9 +13,10 @@ from pipeline.child import child
 from tests.system.waiting import until_listening, within
 from tests.windowed import xdotool
 
-BUS = """<busconfig><type>session</type><listen>unix:path={}</listen><policy context="default">
+BUS = """<busconfig><type>session</type><listen>unix:path={0}/bus</listen>
+<servicedir>{0}/services</servicedir><policy context="default">
 <allow send_destination="*"/><allow receive_sender="*"/><allow own="*"/></policy></busconfig>"""
-"""Without service directories, so that the bus starts no other notification server."""
+"""Without the system's service directories, so that the bus starts only the servers that a test offers it."""
 DUNST = """
 [global]
 origin = bottom-left
@@ -29,7 +30,7 @@ SERVER = "org.freedesktop.Notifications", "/org/freedesktop/Notifications"
 
 @asynccontextmanager
 async def private_bus(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[None]:
-    (folder / "bus.conf").write_text(BUS.format(folder / "bus"))
+    (folder / "bus.conf").write_text(BUS.format(folder))
     monkeypatch.setenv("DBUS_SESSION_BUS_ADDRESS", f"unix:path={folder / 'bus'}")
     async with child(["dbus-daemon", "--nofork", f"--config-file={folder / 'bus.conf'}"]):
         await until_listening(folder / "bus")

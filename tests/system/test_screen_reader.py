@@ -85,6 +85,7 @@ async def process_group(*command, **options):
 async def desktop_with_orca(folder, monkeypatch):
     """Yield Firefox on a desktop that has Orca and MATE's notifications, and Orca's speech."""
     folder.mkdir(mode=0o700)
+    (folder / "services").mkdir()
     for variable in ("XDG_RUNTIME_DIR", "XDG_DATA_HOME"):
         monkeypatch.setenv(variable, str(folder))
     monkeypatch.setenv("GSETTINGS_BACKEND", "memory")
@@ -98,8 +99,11 @@ async def desktop_with_orca(folder, monkeypatch):
         await awaited("accessibility bus", lambda: busctl("status", "org.a11y.Bus"))
         window = await stack.enter_async_context(windowed("firefox", REAL_FOCUS))
         monkeypatch.setenv("DISPLAY", window.display)
-        await stack.enter_async_context(process_group(NOTIFICATION_SERVER))
-        await awaited("notification server", lambda: busctl("status", SERVER[0]))
+        # The server exits when it is idle, and the bus starts it again.
+        service = (
+            f"[D-BUS Service]\nName={SERVER[0]}\nExec=/usr/bin/env DISPLAY={window.display} {NOTIFICATION_SERVER}\n"
+        )
+        (folder / f"services/{SERVER[0]}.service").write_text(service)
         reading, writing = os.openpty()  # Orca writes its log by lines only to a terminal
         stack.callback(os.close, writing)
         log, speech = await stack.enter_async_context(trio.lowlevel.FdStream(reading)), Speech()

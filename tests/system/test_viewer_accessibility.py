@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.system.accessibility import ZOOMED, check_state_in_forced_colours, check_viewer, zoomed
+from tests.system.accessibility import ZOOMED, check_page, check_state_in_forced_colours, zoomed
 from tests.system.link_guest import visiting
 
 pytestmark = pytest.mark.system
@@ -16,19 +16,19 @@ async def test_viewer_is_accessible_from_the_consent_to_the_end(tmp_path):
     async with visiting(tmp_path, {}, "chromium") as guest:
         window, page = guest.window, guest.window.page
         await page.show(guest.stage.link().text())
-        await check_viewer(page, "I agree")
+        await check_page(page, "I agree")
         await guest.agree()
         for control, words in PANELS.items():
             await page.press(f"#{control}")
-            await check_viewer(page, words)
+            await check_page(page, words)
         await check_state_in_forced_colours(page, "[data-modifier]", "aria-pressed")
         await page.press("#chat")
         guest.stage.desk.say("Hello")
-        await check_viewer(page, "Hello")
+        await check_page(page, "Hello")
         async with zoomed(page):
             assert await window.until("$('toolbar').offsetHeight") < ZOOMED[1] / 3
             await page.run("document.getElementById('chat-text').scrollIntoView()")
             await window.until(f"{IS_UNCOVERED}('chat-log') && {IS_UNCOVERED}('chat-form')")
-            await check_viewer(page, "Hello")
+            await check_page(page, "Hello")
         await page.press("#disconnect")
-        await check_viewer(page, "You have disconnected")
+        await check_page(page, "You have disconnected")

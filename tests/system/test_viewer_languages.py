@@ -15,7 +15,7 @@ from pipeline.proofs.policy import policy_digest, sign_policy
 from tests.browser import BY_ID, browser
 from tests.node.sharing.desktop_harness import KEYS, NETWORK
 from tests.node.sharing.linked import OWNER, linked_desktop
-from tests.system.accessibility import check_viewer, zoomed
+from tests.system.accessibility import check_page, zoomed
 from tests.system.link_guest import Screen
 from tools.viewer_texts import viewer_texts
 
@@ -76,9 +76,9 @@ async def admit_and_check_signature(stage, page):
 
 
 async def check_at_both_sizes(page, words):
-    await check_viewer(page, words)
+    await check_page(page, words)
     async with zoomed(page):
-        await check_viewer(page, words)
+        await check_page(page, words)
 
 
 async def test_guest_by_link_reads_german_from_the_consent_to_a_refusal():
@@ -107,7 +107,7 @@ async def test_guest_by_link_reads_german_from_the_consent_to_a_refusal():
 
         await page.show("about:blank")
         await page.show(replace(link, secret=bytes(16)).text())
-        await check_viewer(page, "Der Link oder die Einladung wurde schon benutzt oder nicht genau kopiert")
+        await check_page(page, "Der Link oder die Einladung wurde schon benutzt oder nicht genau kopiert")
 
 
 async def test_guest_by_node_reads_the_same_notice_in_german():
