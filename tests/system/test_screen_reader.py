@@ -100,10 +100,8 @@ async def desktop_with_orca(folder, monkeypatch):
         window = await stack.enter_async_context(windowed("firefox", REAL_FOCUS))
         monkeypatch.setenv("DISPLAY", window.display)
         # The server exits when it is idle, and the bus starts it again.
-        service = (
-            f"[D-BUS Service]\nName={SERVER[0]}\nExec=/usr/bin/env DISPLAY={window.display} {NOTIFICATION_SERVER}\n"
-        )
-        (folder / f"services/{SERVER[0]}.service").write_text(service)
+        start = f"/usr/bin/env DISPLAY={window.display} XAUTHORITY={os.environ['XAUTHORITY']} {NOTIFICATION_SERVER}"
+        (folder / f"services/{SERVER[0]}.service").write_text(f"[D-BUS Service]\nName={SERVER[0]}\nExec={start}\n")
         reading, writing = os.openpty()  # Orca writes its log by lines only to a terminal
         stack.callback(os.close, writing)
         log, speech = await stack.enter_async_context(trio.lowlevel.FdStream(reading)), Speech()
