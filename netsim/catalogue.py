@@ -13,6 +13,7 @@ from consensus.errors import LucidError
 from consensus.params import MAINNET, RULES_4
 from consensus.rewards.reward import OWNER_EPOCHS, OWNER_SESSIONS
 from consensus.signing import KeyPair
+from consensus.time_units import HOUR_MS, MINUTE_MS, WEEK_MINUTES
 from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Gone
 from netsim.engine.links import LOSSY, TOR, LinkModel
 from netsim.peers import adversaries
@@ -21,9 +22,6 @@ from netsim.peers.metrics import OverlayMetrics
 from node.network_spec.parameters import DEFAULT_RULES
 from node.text.value_parsers import suggest
 
-MINUTE: Final = 60_000
-WEEK: Final = 7 * 24 * 60
-"""One week in minutes."""
 SEEDS: Final = 3
 SAMPLES: Final = 120
 Options = Mapping[str, int]
@@ -128,14 +126,14 @@ def _no_work(_measures: OverlayMetrics, _until: int, _options: Options) -> None:
 
 def _steady(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule the default workload of messages and lookups, from when all nodes have joined until `until`."""
-    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
+    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE_MS
     measures.messages(options["messages"], start, max(1, until - start))
     measures.look_ups_between(options["look_ups"], start, max(1, until - start))
 
 
 def _burst(measures: OverlayMetrics, _until: int, options: Options) -> None:
     """Schedule all messages in one burst."""
-    start = measures.begun + options["join_s"] * 1000 + 5 * MINUTE
+    start = measures.begun + options["join_s"] * 1000 + 5 * MINUTE_MS
     measures.messages(options["messages"], start, options["burst_ms"])
 
 
@@ -146,9 +144,11 @@ def _churn(nodes: int, options: Options) -> tuple[Fault, ...]:
     """
     if not options["rate"]:
         return ()
-    begin = options["join_s"] * 1000 + 3 * MINUTE
-    session = int(3_600_000 * 100 // options["rate"])
-    return (Churn(begin, begin + options["churn_min"] * MINUTE, session, 10 * MINUTE, tuple(range(SEEDS, nodes))),)
+    begin = options["join_s"] * 1000 + 3 * MINUTE_MS
+    session = int(HOUR_MS * 100 // options["rate"])
+    return (
+        Churn(begin, begin + options["churn_min"] * MINUTE_MS, session, 10 * MINUTE_MS, tuple(range(SEEDS, nodes))),
+    )
 
 
 def _datagrams(options: Options) -> LinkModel:
@@ -159,11 +159,11 @@ def _datagrams(options: Options) -> LinkModel:
 
 def _partition(nodes: int, options: Options) -> tuple[Fault, ...]:
     """Return a temporary partition of the network into two halves."""
-    begin = options["join_s"] * 1000 + 5 * MINUTE
+    begin = options["join_s"] * 1000 + 5 * MINUTE_MS
     half = nodes // 2
     one = tuple(range(half))
     other = tuple(range(half, nodes))
-    span = options["cut_min"] * MINUTE
+    span = options["cut_min"] * MINUTE_MS
     return (Cut("east", begin, one, other, span), Cut("west", begin, other, one, span)) if span else ()
 
 
@@ -173,13 +173,13 @@ def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
 
     The restarts are listed individually, because a MassRestart would spend part of its share on the departed nodes.
     """
-    begin = options["join_s"] * 1000 + 5 * MINUTE
+    begin = options["join_s"] * 1000 + 5 * MINUTE_MS
     seeds = min(SEEDS, nodes - 1)
     gone = Gone(tuple(range(seeds)), begin)
     others = nodes - seeds
     count = count_share(others, "share", min(options["share"], 100))
     again = (
-        Crash(seeds + others * turn // count, begin + 5 * MINUTE + MINUTE * turn // count, 2 * MINUTE)
+        Crash(seeds + others * turn // count, begin + 5 * MINUTE_MS + MINUTE_MS * turn // count, 2 * MINUTE_MS)
         for turn in range(count)
     )
     return (gone, *again)
@@ -188,7 +188,7 @@ def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
 def _targeted_lookups(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule the steady workload plus repeated lookups of the node that the adversaries target."""
     _steady(measures, until, options)
-    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
+    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE_MS
     measures.message_of_target(start)
     measures.look_ups_of_target(options["sought"], start, max(1, until - start))
 
@@ -196,9 +196,9 @@ def _targeted_lookups(measures: OverlayMetrics, until: int, options: Options) ->
 def _content_lookups(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule the steady workload plus repeated lookups of content that one honest node provides."""
     _steady(measures, until, options)
-    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
+    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE_MS
     measures.provide_of_target(adversaries.CONTENT, start)
-    later = start + MINUTE
+    later = start + MINUTE_MS
     measures.look_ups_of_content(adversaries.CONTENT, options["sought"], later, max(1, until - later))
 
 
@@ -208,7 +208,7 @@ def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
         raise UnknownScenarioError(
             f"the {SEEDS} bootstrap nodes share no desktops, and a host needs a guest: use --nodes {SEEDS + 2} or more"
         )
-    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
+    start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE_MS
     measures.messages(options["messages"], start, max(1, until - start), senders=[*range(SEEDS)])
     measures.look_ups_between(options["look_ups"], start, max(1, until - start))
     desktops = Desktops(measures, keys_of, options["stay_min"], SEEDS)
@@ -555,7 +555,9 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             )
         ),
         *(
-            Scenario(name, shows, 2 * WEEK, {**_ECONOMY, **options}, _nothing, _no_work, settle_min=0, kind="economy")
+            Scenario(
+                name, shows, 2 * WEEK_MINUTES, {**_ECONOMY, **options}, _nothing, _no_work, settle_min=0, kind="economy"
+            )
             for name, shows, options in (
                 (
                     "poot-baseline",

@@ -14,7 +14,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from consensus.params import RULES_1, RULES_3, RULES_4
-from netsim.catalogue import MINUTE
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from netsim.consensus.random_clubs import draw_path_to_rules_4
 from netsim.engine import fault_types, replay
 from netsim.engine.checks import NO_EFFECT, Broken
@@ -27,7 +27,6 @@ SHRINK_RUNS: Final = 40
 VACUOUS: Final = NO_EFFECT | {"Filled"}
 """Checks whose failure is not a bug: the intended faults did not occur, or faults reduced the share of filled slots."""
 FAULTS_MAX: Final = 12
-HOUR_MS: Final = 60 * MINUTE
 LIVES: Final = ("crash", "freeze", "step", "drift", "slow", "cut", "mass")
 DISKS: Final = (*LIVES, "disk", "rot")
 AGREEING: Final = (HOUR_MS, 4 * HOUR_MS)
@@ -41,9 +40,9 @@ class FuzzTarget(NamedTuple):
     minutes: int
     options: tuple[tuple[str, tuple[int, int]], ...] = ()
     faults: tuple[str, ...] = LIVES
-    longest_ms: int = 4 * MINUTE
+    longest_ms: int = 4 * MINUTE_MS
     """The maximum duration of a fault."""
-    quiet_ms: tuple[int, int] = (3 * MINUTE, 18 * MINUTE)
+    quiet_ms: tuple[int, int] = (3 * MINUTE_MS, 18 * MINUTE_MS)
     """The fault-free periods after the last node joins and before the end."""
     torn: tuple[str, ...] = ("", "lost", "half")
     """The kinds of incomplete last write that a crash may leave.

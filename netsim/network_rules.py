@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from consensus.blocks.voter_changes import VOTERS_MAX
 from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3, RULES_4, Params
+from consensus.time_units import DAY_MS
 from netsim.catalogue import Scenario, UnknownScenarioError, option_within
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
@@ -130,7 +131,7 @@ def storage_options_of(file: Path) -> dict[str, int]:
     """Return a network file's copies, and its lease in whole days. Raise UsageError or UnavailableError."""
     terms = load(file)[1]
     length_ms = (terms.storage_terms.lease_epochs or 0) * epoch_ms(options_of(file))
-    return {"copies": terms.storage_terms.copies, "lease_d": max(1, length_ms // 86_400_000) if length_ms else 0}
+    return {"copies": terms.storage_terms.copies, "lease_d": max(1, length_ms // DAY_MS) if length_ms else 0}
 
 
 def params_from_options(options: Mapping[str, int]) -> Params:

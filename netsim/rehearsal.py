@@ -19,7 +19,8 @@ from trio.testing import MockClock
 
 from consensus.ids import Millis, Network, NodeId
 from consensus.signing import KeyPair, verify_as_is
-from netsim.catalogue import MINUTE, UnknownScenarioError, keys_of
+from consensus.time_units import MINUTE_MS
+from netsim.catalogue import UnknownScenarioError, keys_of
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
 from node.net.clock import SteadyClock
@@ -176,7 +177,7 @@ class Rehearsal:
 
     def _note(self, actor: Actor, fact: Learned) -> None:
         self._trace.update(f"{self._now()} {actor.number} ".encode() + fact.item.digest)
-        self._on_progress(self._now() / (self.minutes * MINUTE))  # a task of its own would change the schedule
+        self._on_progress(self._now() / (self.minutes * MINUTE_MS))  # a task of its own would change the schedule
 
     # Workload and faults
 
@@ -190,7 +191,7 @@ class Rehearsal:
             await trio.sleep(self.rng.expovariate(1 / 20))
             actor = self.rng.choice(self._up)
             if actor.host is not None and actor.host.running:
-                expiry = Millis(EPOCH + self._now() + 24 * 60 * MINUTE)
+                expiry = Millis(EPOCH + self._now() + 24 * 60 * MINUTE_MS)
                 self.written += 1
                 actor.host.submit(Append(LogName.DIRECTORY, b"%d" % self.written, expiry))
                 self.most_waiting = max(self.most_waiting, actor.host.waiting)

@@ -24,7 +24,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus.params import MAINNET
-from netsim.catalogue import DECIMAL_OPTIONS, MINUTE, SCENARIOS, SEEDS, Scenario, UnknownScenarioError, keys_of, named
+from consensus.time_units import DAY_S, MINUTE_MS
+from netsim.catalogue import DECIMAL_OPTIONS, SCENARIOS, SEEDS, Scenario, UnknownScenarioError, keys_of, named
 from netsim.consensus.scenarios import least_minutes, own_faults, recovery_ms
 from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS, Hours
 from netsim.engine.faults import (
@@ -57,7 +58,7 @@ ADVERSARIES_MAX: Final = 500
 NEW_NETWORK: Final = {
     "rules": parameters.DEFAULT_RULES,
     "copies": DEFAULT_STORAGE.copies,
-    "lease_d": (DEFAULT_STORAGE.lease_s or 0) // 86_400,
+    "lease_d": (DEFAULT_STORAGE.lease_s or 0) // DAY_S,
 }
 """The rules and storage terms of a network that is created without options."""
 _NUMBER: Final = re.compile(r"\d+|\d{0,9}\.\d{1,6}")
@@ -121,20 +122,22 @@ def recipe(
     if nodes < 2 and (scenario.name, nodes) != ("club-life", 1):
         raise UnknownScenarioError(f"a network requires at least 2 nodes, not {nodes}")
     chosen |= {key: value for key, value in fitted_defaults(scenario, nodes).items() if key not in options}
-    length = (minutes or max(scenario.minutes, least_minutes(chosen) if scenario.kind == "agreement" else 0)) * MINUTE
+    length = (
+        minutes or max(scenario.minutes, least_minutes(chosen) if scenario.kind == "agreement" else 0)
+    ) * MINUTE_MS
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
         raise UnknownScenarioError(f"the option adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
     if wrong := scenario.links(chosen).validate():
         raise UnknownScenarioError("; ".join(wrong))
     own = Plan(before_departures(scenario.faults(nodes, chosen), more))
-    joined = chosen["join_s"] * 1000 + 3 * MINUTE if "join_s" in chosen else 0
-    least = max(joined, own.end) + scenario.settle_min * MINUTE
+    joined = chosen["join_s"] * 1000 + 3 * MINUTE_MS if "join_s" in chosen else 0
+    least = max(joined, own.end) + scenario.settle_min * MINUTE_MS
     if length < least:
         raise UnknownScenarioError(
-            f"{scenario.name} requires at least {-(-least // MINUTE)} minutes with these options: increase --minutes"
+            f"{scenario.name} requires at least {-(-least // MINUTE_MS)} minutes with these options: increase --minutes"
         )
     # The checks at the end of a run need a quiet period, so open-ended hours stop before it.
-    quiet_ms = recovery_ms(scenario.name, chosen) if scenario.kind == "agreement" else scenario.settle_min * MINUTE
+    quiet_ms = recovery_ms(scenario.name, chosen) if scenario.kind == "agreement" else scenario.settle_min * MINUTE_MS
     added = (
         replace(fault, until=length - quiet_ms) if isinstance(fault, Hours) and not fault.until else fault
         for fault in more.faults

@@ -6,7 +6,8 @@ Node 0 is the founder. The faults begin with it, because rules 1 depend on it.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError, option_within
+from consensus.time_units import HOUR_MS, MINUTE_MS
+from netsim.catalogue import Options, UnknownScenarioError, option_within
 from netsim.consensus.checks import LAG_EPOCHS
 from netsim.consensus.network import RosterRequest, SharedConsensusSetup
 from netsim.engine.fault_types import Crash, Cut, Fault, Gone, Hours, StepClock
@@ -16,11 +17,10 @@ from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
 from netsim.network_rules import epoch_ms
 
-HOUR_MS: Final = 60 * MINUTE
 DAY_HOURS: Final = 24
 BEDTIME_HOUR: Final = 10
 """The hour of each simulated day at which the first node is switched off."""
-REBOOT_MS: Final = 2 * MINUTE
+REBOOT_MS: Final = 2 * MINUTE_MS
 STORED_GB: Final = (5, 20, 50, 100, 500)
 """The storage of the members in `club-hours`."""
 

@@ -13,17 +13,16 @@ from consensus.blocks.checkpoint import Checkpoint
 from consensus.blocks.state import at_slot, must_publish
 from consensus.ids import Digest, NodeId
 from consensus.params import RULES_1
+from consensus.time_units import HOUR_MS, WEEK_MS
 from netsim.consensus.network import ConsensusOnlyNode
 from netsim.consensus.observer import ConsensusObserver
 from netsim.consensus.recovery import HandoverCheck
 from netsim.engine.checks import Check, Report
 from netsim.engine.world import Started, World
-from node.overlay.replicas.custody import HOUR_MS
 
 CREDIT_TOLERANCE: Final = 0.2
 DAILY_HOURS: Final = 8
 WORKING_DAYS: Final = 5
-WEEK_MS: Final = 7 * 24 * HOUR_MS
 OPEN_VOTERS: Final = 7
 """The fewest voters that may gain one by work."""
 

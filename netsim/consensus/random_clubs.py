@@ -13,7 +13,8 @@ from typing import Final
 
 from consensus.history.snapshot import SNAPSHOT_EPOCHS
 from consensus.params import MAINNET, RULES_1, RULES_2, RULES_3, RULES_4
-from netsim.catalogue import MINUTE, named
+from consensus.time_units import MINUTE_MS
+from netsim.catalogue import named
 from netsim.consensus.clubs import partition
 from netsim.consensus.recovery import RECOVERY_EPOCHS
 from netsim.engine.fault_types import (
@@ -46,7 +47,7 @@ LENGTHS: Final = ((0, 1), (1, 4), (1, 4), (4, 9), (4, 9), (15, 19))
 """The ranges of an event's length, in epochs. The others remove an absent voter after twelve."""
 BLACKOUT_EPOCHS: Final = (20, 300)
 """The range of a time in which all nodes are off. It can exceed a day, after which a node doubts its own clock."""
-CLOCK_ERRORS_MS: Final = (20_000, 5 * MINUTE, 30 * MINUTE, 480 * MINUTE)
+CLOCK_ERRORS_MS: Final = (20_000, 5 * MINUTE_MS, 30 * MINUTE_MS, 480 * MINUTE_MS)
 EPOCH_MS: Final = epoch_ms(SCENARIO.options)
 EPOCH_SLOTS: Final = params_from_options(SCENARIO.options).hour_slots
 
@@ -65,7 +66,7 @@ def club_recipe(seed: int, lies_from: int = LIAR_FROM, newest_rules: int = RULES
         "reports": int(rng.randrange(2 if newest_rules == RULES_4 else 8) == 0),
     }
     plan = _Planner(rng, nodes, founders - 1 if has_liar else None).plan(founders, repairs=repairs)
-    minutes = (plan.end // EPOCH_MS + RECOVERY_EPOCHS + 3) * EPOCH_MS // MINUTE
+    minutes = (plan.end // EPOCH_MS + RECOVERY_EPOCHS + 3) * EPOCH_MS // MINUTE_MS
     return recipe(SCENARIO, nodes, seed, minutes, {name: str(value) for name, value in options.items()}, plan)
 
 

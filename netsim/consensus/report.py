@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from consensus.params import SERVER_RANK
+from consensus.time_units import HOUR_S
 from netsim.consensus.observer import USUAL_LAG, ConsensusObserver
 from netsim.consensus.scenarios import AgreementStage, stored_mb
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
@@ -157,7 +158,7 @@ def summarize(numbers: Mapping[str, Any]) -> list[str]:
     by_rank = {int(rank): count for rank, count in numbers["by_rank"].items()}
     ranks = ", ".join(f"{count} at rank {rank}" for rank, count in by_rank.items() if rank != SERVER_RANK)
     seconds = numbers["virtual_s"]
-    length = f"{seconds / 3600:.1f} hours" if seconds >= 3600 else f"{seconds / 60:.0f} minutes"
+    length = f"{seconds / HOUR_S:.1f} hours" if seconds >= HOUR_S else f"{seconds / 60:.0f} minutes"
     lines = [
         (f"{numbers['scenario']}: {numbers['nodes']} nodes, seed {numbers['seed']}, {length}: {outcome(numbers)}"),
         (

@@ -20,7 +20,8 @@ from typing import Any, Final
 from consensus.ids import NodeId
 from consensus.members.tally import Work
 from consensus.params import RULES_2
-from netsim.catalogue import MINUTE, Options, Scenario, UnknownScenarioError, count_share
+from consensus.time_units import MINUTE_MS
+from netsim.catalogue import Options, Scenario, UnknownScenarioError, count_share
 from netsim.consensus import clubs
 from netsim.consensus.behaviours import AdversaryNode, CheckedAdversary
 from netsim.consensus.checkpoints import CheckpointFetcher, KeepsHistory
@@ -195,7 +196,7 @@ def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
 
 def least_minutes(options: Options) -> int:
     """Return the length of the shortest run in which finality can be judged."""
-    return -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE)
+    return -(-(2 + LAG_EPOCHS) * epoch_ms(options) // MINUTE_MS)
 
 
 def stored_mb(recipe: Recipe, node: int) -> int:
@@ -224,7 +225,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
     sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
     least = least_minutes(options)
-    if recipe.duration_ms < least * MINUTE:
+    if recipe.duration_ms < least * MINUTE_MS:
         raise UnknownScenarioError(
             f"a consensus scenario requires at least {2 + LAG_EPOCHS} epochs: use --minutes {least} or more"
         )

@@ -10,12 +10,10 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Final
 
+from consensus.time_units import DAY_MINUTES, MINUTE_MS
 from netsim.engine.fault_types import Hours
 from netsim.engine.world import EPOCH
 
-MINUTE_MS: Final = 60_000
-DAY: Final = 24 * 60
-"""One day in minutes."""
 ALWAYS: Final = "00:00-24:00"
 
 
@@ -36,11 +34,11 @@ def read_week(hours: object, zone: str = "UTC") -> bytes:
     except ArgumentTypeError as error:
         raise ValueError(str(error)) from error
     start = timedelta(days=local.weekday(), hours=local.hour, minutes=local.minute) // timedelta(minutes=1)
-    week = bytearray(7 * DAY)
+    week = bytearray(7 * DAY_MINUTES)
     for window in windows:
         for day in (day for day in range(7) if window.days >> day & 1):
-            for minute in range((window.end - window.first) % DAY or DAY):
-                week[(day * DAY + window.first + minute - start) % len(week)] = 1
+            for minute in range((window.end - window.first) % DAY_MINUTES or DAY_MINUTES):
+                week[(day * DAY_MINUTES + window.first + minute - start) % len(week)] = 1
     return bytes(week)
 
 

@@ -25,6 +25,8 @@ from functools import lru_cache
 from statistics import NormalDist
 from typing import Final
 
+from consensus.time_units import HOUR_MS
+
 QUANTILE_BITS: Final = 10
 """The number of random bits per sample. With 1,024 quantiles, the rarest value occurs about once in a thousand."""
 
@@ -55,7 +57,7 @@ class LinkModel:
     dial_failures: int = 50  # share of dials that fail although the peer is online
     dial_deadline_ms: int = 45_000  # timeout of a dial to an unreachable peer
     bytes_per_s: int = 300_000  # per circuit and direction
-    life_ms: int = 4 * 3_600_000  # mean of an exponential lifetime; 0 means unlimited
+    life_ms: int = 4 * HOUR_MS  # mean of an exponential lifetime; 0 means unlimited
     silent: int = 300  # share of broken circuits and crashes that only the keepalive detects
     dead_after_ms: int = 45_000  # keepalive timeout
     outbox_frames: int = 64  # frames queued while dialling; the oldest is dropped

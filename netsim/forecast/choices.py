@@ -10,6 +10,7 @@ from typing import Any, Final
 from consensus.blocks.finality import quorum_size
 from consensus.blocks.voter_changes import RESILIENT_VOTERS
 from consensus.members.roster import BALLOTS_MAX
+from consensus.time_units import DAY_S, HOUR_MS, HOUR_S
 from netsim.blocks import gas_of
 from netsim.forecast.club_runs import choose_voters, count_quorum
 from netsim.forecast.description import NetworkDescription
@@ -20,7 +21,6 @@ from netsim.network_rules import epoch_ms, network_command
 from netsim.replicas.loss import ACCURACY, yearly_rate
 from node.network_spec.credit_limit import is_unexpected_donation
 from node.overlay.expected_traffic import challenge_bytes, monthly_bytes
-from node.overlay.replicas.custody import HOUR_MS
 
 Runs = Sequence[Mapping[str, Any]]
 YEAR_HOURS: Final = 365 * 24
@@ -193,7 +193,7 @@ def _copying_hours(club: ClubDescription, runs: Runs) -> float:
     """Return a copy's mean wait while the others' lines carry a departed member's replicas at their full size."""
     held_kb = 1e6 * fmean(sum(run["held_gb"]) for run in runs) / club.holders
     kb_s = sum(group.line_kb_s * group.online_share for group in club.members if group.disk_gb)
-    return held_kb / kb_s / 3_600 / 2
+    return held_kb / kb_s / HOUR_S / 2
 
 
 def _lost(club: ClubDescription, copies: int, repair_h: float) -> float:
@@ -221,7 +221,7 @@ def _group_costs(club: ClubDescription, group: NodeGroup, copies: int, placed: f
         "name": group.name,
         "disk_gb": held,
         "traffic_gb_a_month": incoming + outgoing,
-        "kb_s": 1e6 * max(incoming, outgoing) / (MONTH_DAYS * 86_400 * group.online_share),
+        "kb_s": 1e6 * max(incoming, outgoing) / (MONTH_DAYS * DAY_S * group.online_share),
     }
 
 

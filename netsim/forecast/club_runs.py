@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple
 
 from consensus.blocks.finality import quorum_size
 from consensus.params import MAINNET, PER_MILLE, bounds
-from netsim.catalogue import MINUTE, named
+from consensus.time_units import DAY_MINUTES, DAY_MS, HOUR_MS, HOUR_S, MINUTE_MS
+from netsim.catalogue import named
 from netsim.consensus import scenarios
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
-from netsim.engine.hours import DAY
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
 from netsim.forecast.groups import ClubDescription, outages
@@ -27,14 +27,13 @@ from netsim.replicas.census import DEPARTURE
 from netsim.replicas.durability import limits_of
 from netsim.replicas.leases import REPLICA_BYTES
 from netsim.replicas.loss import SESSION_CHUNKS
-from netsim.replicas.population import DAY_MS, Population
+from netsim.replicas.population import Population
 from netsim.results.live import RunProgress
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import Operator, Rig
 from netsim.scenarios import recipe
 from node.overlay.replica_protocol.host_messages import Fetch, StoragePolicy, Untimely
 from node.overlay.replicas.always_on import JUDGED_EPOCHS, with_enough_uptime
-from node.overlay.replicas.custody import HOUR_MS
 
 CHUNKS_LEAST: Final = 36
 EPOCH_SLOTS: Final = 6
@@ -47,7 +46,7 @@ CALM_DAYS: Final = 2
 """If every day has the same hours and this many pass without a repair, the rest of the week is not simulated."""
 CREDIT_EPOCHS: Final = 72
 """The least time for credits and weights to settle, and again for counting them."""
-SAMPLE_MS: Final = 15 * MINUTE
+SAMPLE_MS: Final = 15 * MINUTE_MS
 
 
 class QuorumHours(NamedTuple):
@@ -94,10 +93,10 @@ def simulate_finality(
     options |= {"founders": len(voters), "latency_ms": network.latency_ms}
     plan = Plan(tuple(outages([club.schedule(node, seed, days) for node in voters])))
     settings = {key: str(int(value)) for key, value in options.items()}
-    stage = scenarios.stage(recipe(named("club-life"), len(voters), seed, days * DAY, settings, plan))
+    stage = scenarios.stage(recipe(named("club-life"), len(voters), seed, days * DAY_MINUTES, settings, plan))
     broken = judge(stage.world, EPOCH + days * DAY_MS, stage.checks)
     return {
-        "waits_h": [seconds / 3_600 for seconds in stage.measures.waits_s],
+        "waits_h": [seconds / HOUR_S for seconds in stage.measures.waits_s],
         "broken": broken and f"{len(voters)} voters, seed {seed}: {broken.check}: {broken.sentence}",
     }
 
@@ -171,8 +170,8 @@ class ClubStorage:
         for number in range(chunks):
             reached_gb = (number + offset) * self._chunk_gb
             owner = sum(sum(volumes[:node]) <= reached_gb for node in range(1, len(members)))
-            awake = [minute for minute in range(club.cycle_days * DAY) if schedules[owner][minute]]
-            population.record(owner, number, EPOCH + self._rng.choice(awake or [0]) * MINUTE + MINUTE // 2)
+            awake = [minute for minute in range(club.cycle_days * DAY_MINUTES) if schedules[owner][minute]]
+            population.record(owner, number, EPOCH + self._rng.choice(awake or [0]) * MINUTE_MS + MINUTE_MS // 2)
 
     def run(self) -> dict[str, Any]:
         """Run all phases, and return the measurements as JSON data."""

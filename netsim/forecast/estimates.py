@@ -13,29 +13,18 @@ from consensus.merkle import SEGMENT
 from consensus.params import RULES_3
 from consensus.replicas.deposits import CHALLENGED
 from consensus.replicas.terms import StorageTerms
+from consensus.time_units import DAY_MS, HOUR_MS, HOUR_S, YEAR_MS, YEAR_S
 from netsim import network_rules
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, kept_bytes, share_of_block
 from netsim.consensus.checks import LAG_EPOCHS
 from netsim.forecast.description import NetworkDescription
 from netsim.replicas.census import poisson_bounds
-from netsim.replicas.loss import (
-    ACCURACY,
-    SESSION_CHUNKS,
-    YEAR_MS,
-    Hazard,
-    LossModel,
-    YearlyLoss,
-    yearly_loss,
-    yearly_rate,
-)
-from netsim.replicas.population import DAY_MS
+from netsim.replicas.loss import ACCURACY, SESSION_CHUNKS, Hazard, LossModel, YearlyLoss, yearly_loss, yearly_rate
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes, forwarded_copies, idle_bytes
-from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
+from node.overlay.replicas.custody import ReplicateLimits
 
-YEAR_S: Final = 365 * 86_400
-HOUR_S: Final = 3_600
 DURABLE: Final = 1e-3
 """The acceptable number of lost chunks per chunk-year."""
 TOO_LOSSY: Final = f"above the target of {DURABLE:g}"

@@ -13,16 +13,16 @@ from consensus.members.roster import BALLOTS_MAX
 from consensus.params import RULES_1
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX
-from netsim.catalogue import MINUTE, UnknownScenarioError
+from consensus.time_units import DAY_MINUTES, HOUR_MS, MINUTE_MS
+from netsim.catalogue import UnknownScenarioError
 from netsim.consensus.checks import LAG_EPOCHS
 from netsim.engine.fault_types import Crash
-from netsim.engine.hours import ALWAYS, DAY, gaps, read_week
+from netsim.engine.hours import ALWAYS, gaps, read_week
 from netsim.engine.seeds import derive
 from netsim.forecast import description
 from netsim.forecast.description import AVAILABILITY_MIN, FieldRange, NetworkDescription
 from netsim.network_rules import epoch_ms
 from netsim.replicas.population import AWAY_MS, exponential
-from node.overlay.replicas.custody import HOUR_MS
 from node.text.value_parsers import display_name, time_zone
 
 MONTH_DAYS: Final = 365 / 12
@@ -113,7 +113,7 @@ class ClubDescription:
     @property
     def cycle_days(self) -> int:
         """The days after which all groups' hours repeat."""
-        return 1 if all(group.week == 7 * group.week[:DAY] for group in self.groups) else 7
+        return 1 if all(group.week == 7 * group.week[:DAY_MINUTES] for group in self.groups) else 7
 
     def kept_gb(self, group: NodeGroup) -> float:
         """Return the GB of its own recordings that one node of a group keeps in the network."""
@@ -122,12 +122,14 @@ class ClubDescription:
     def schedule(self, node: int, seed: int, days: int) -> bytearray:
         """Return a node's schedule: its group's hours, less its own random outages."""
         group = self.members[node]
-        online = bytearray(group.week * -(-days // 7))[: days * DAY]
+        online = bytearray(group.week * -(-days // 7))[: days * DAY_MINUTES]
         if away := 100 - group.availability:
             rng = derive(seed, "outages", node)
             end = 0
-            while (start := end + exponential(rng, int(AWAY_MS * group.availability / away)) // MINUTE) < len(online):
-                end = min(len(online), start + 1 + exponential(rng, AWAY_MS) // MINUTE)
+            while (start := end + exponential(rng, int(AWAY_MS * group.availability / away)) // MINUTE_MS) < len(
+                online
+            ):
+                end = min(len(online), start + 1 + exponential(rng, AWAY_MS) // MINUTE_MS)
                 online[start:end] = bytes(end - start)
         return online
 

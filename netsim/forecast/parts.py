@@ -3,12 +3,12 @@
 from math import ceil
 from typing import Final, NamedTuple
 
+from consensus.time_units import HOUR_MS
 from netsim import network_rules
 from netsim.forecast.description import NetworkDescription
 from netsim.replicas.loss import yearly_rate
 from netsim.replicas.loss_estimate import REPAIRS_NEEDED
 from netsim.scenarios import format_option
-from node.overlay.replicas.custody import HOUR_MS
 
 EPOCH_LEAST_MS: Final = HOUR_MS // 4
 """The shortest epoch that the forecast's durability simulation supports. For shorter ones it uses mainnet's."""

@@ -16,6 +16,7 @@ from blake3 import blake3
 
 from consensus.ids import NO_NETWORK, Digest, Millis, SessionId
 from consensus.signing import KeyPair
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from netsim.engine.checks import Check, Report
 from netsim.engine.links import QUANTILE_BITS, exponential
 from netsim.engine.nodes import Call, Node
@@ -33,13 +34,13 @@ BYTES_S: Final = {724: 600, 2_214: 340, 90_000: 50, 378_000: 10}
 """Bytes per second for an idle desktop, typing, scrolling and video, each with its share of the time in thousandths."""
 FOUND_LEAST: Final = 95
 """The percentage of session lookups that must succeed."""
-SETTLED_MS: Final = 2 * 60_000
+SETTLED_MS: Final = 2 * MINUTE_MS
 """The time after its start by which a host has certainly joined and published its address."""
 TRY_MS: Final = 5_000
 """The retry interval of a guest's viewer."""
 INVITED_MS: Final = 30_000
 """The delay from the start of a session until its guest receives the invitation."""
-AGAIN_MS: Final = 5 * 60_000
+AGAIN_MS: Final = 5 * MINUTE_MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +99,7 @@ class Desktops:
         self.measures = measures
         self.counted = _Counted()
         self._keys_of = keys_of
-        self._stays = exponential(stay_min * 60_000)
+        self._stays = exponential(stay_min * MINUTE_MS)
         self._spared, self._draw = spared, derive(self.world.seed, "desktops")
         self._began = dict[int, int]()
         self.world.on_fact(Started, self._note_start)
@@ -253,7 +254,7 @@ class Desktops:
             "found_again_ms": {"p50": middle(back, 0.5), "p90": middle(back, 0.9)},
             "searches_unfinished": counted.unfinished,
             "unfinished_both_online": counted.unfinished_online,
-            "hours": round(counted.sat_ms / 3_600_000, 1),
+            "hours": round(counted.sat_ms / HOUR_MS, 1),
             "picture_mb": counted.sat_ms // 1000 * byte_rate // 1_000_000,
             "came_again": counted.again,
             "came_again_known": counted.known,

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
+from consensus.time_units import MINUTE_MS
 from netsim.peers.metrics import LATENCY_STEP_MS, LookUp, OverlayMetrics
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 
@@ -65,7 +66,7 @@ def attack_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | 
 
 def minutes(measures: OverlayMetrics) -> Axis:
     """Return an axis of virtual minutes that spans the whole run."""
-    return Axis("virtual minutes", 0, max(1, measures.world.now - measures.begun) / 60_000)
+    return Axis("virtual minutes", 0, max(1, measures.world.now - measures.begun) / MINUTE_MS)
 
 
 def _delivery(measures: OverlayMetrics) -> Figure:

@@ -18,7 +18,8 @@ from random import Random
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import NodeId
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share, keys_of
+from consensus.time_units import MINUTE_MS
+from netsim.catalogue import Options, UnknownScenarioError, count_share, keys_of
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
 from netsim.engine.fault_types import Hours, Slow
 from netsim.engine.faults import apply, hours_by_node
@@ -221,11 +222,11 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
     attack = ATTACKS[recipe.scenario]
     if not all(isinstance(fault, Slow | Hours) for fault in recipe.plan.faults):
         raise UnknownScenarioError(f"{recipe.scenario} accepts no faults other than slow connections and hours")
-    least = attack.joins_ms + attack.turns_ms + WARM_UP_MS + COOL_DOWN_MS + MINUTE
+    least = attack.joins_ms + attack.turns_ms + WARM_UP_MS + COOL_DOWN_MS + MINUTE_MS
     if recipe.duration_ms < least:
         raise UnknownScenarioError(
-            f"{recipe.scenario} requires at least {-(-least // MINUTE)} minutes: "
-            f"use --minutes {-(-least // MINUTE)} or more"
+            f"{recipe.scenario} requires at least {-(-least // MINUTE_MS)} minutes: "
+            f"use --minutes {-(-least // MINUTE_MS)} or more"
         )
     if options["rate"] < 1 or recipe.nodes < DIALS // 2:
         raise UnknownScenarioError(
@@ -268,7 +269,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, real_signatures: bool
     for node in sybils:
         world.add(node, intrude)
     world.at(hushed, lambda: _hush(world, publishers))
-    checks: list[Check] = [TimeForward(MINUTE), NothingLost(ledger, options["least"]), AttackTook(ledger)]
+    checks: list[Check] = [TimeForward(MINUTE_MS), NothingLost(ledger, options["least"]), AttackTook(ledger)]
     if recipe.plan.faults:
         apply(world, recipe.plan, recipe.nodes)
         checks.append(FaultsTook(recipe.plan))

@@ -11,6 +11,7 @@ from random import Random
 from typing import Any, Final, Protocol
 
 from consensus.ids import Digest, Millis, NodeId
+from consensus.time_units import DAY_MS, HOUR_S
 from netsim.engine.nodes import Call, Node
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
@@ -21,7 +22,7 @@ from node.overlay.kademlia.queries import FindNode, FindProviders, LookedUp, Nod
 from node.overlay.machine import Rejected
 from node.overlay.peer import Peer
 
-ENTRY_LIFE_MS: Final = 7 * 86_400_000
+ENTRY_LIFE_MS: Final = 7 * DAY_MS
 LATENCY_STEP_MS: Final = 50
 
 
@@ -248,7 +249,7 @@ class OverlayMetrics:
                 node.events,
                 node.bytes_in / seconds,
                 node.bytes_out / seconds,
-                node.cpu_ns / 1e6 / (seconds / 3600),
+                node.cpu_ns / 1e6 / (seconds / HOUR_S),
                 len(node.machine.connected) if isinstance(node.machine, Peer) else 0,
                 len(node.machine.dht.table) if isinstance(node.machine, Peer) else 0,
             )

@@ -7,17 +7,8 @@ from typing import Any
 
 from consensus.ids import NO_NETWORK, NodeId
 from consensus.signing import KeyPair
-from netsim.catalogue import (
-    MINUTE,
-    SAMPLES,
-    SEEDS,
-    Options,
-    Scenario,
-    UnknownScenarioError,
-    count_share,
-    keys_of,
-    named,
-)
+from consensus.time_units import MINUTE_MS
+from netsim.catalogue import SAMPLES, SEEDS, Options, Scenario, UnknownScenarioError, count_share, keys_of, named
 from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward
 from netsim.engine.faults import apply
 from netsim.engine.nodes import Make
@@ -88,10 +79,10 @@ def stage(
         )
     measures = OverlayMetrics(world, begun, crew.target)
     measures.watch(max(1000, recipe.duration_ms // SAMPLES))
-    settle = begun + recipe.duration_ms - scenario.settle_min * MINUTE
+    settle = begun + recipe.duration_ms - scenario.settle_min * MINUTE_MS
     scenario.work(measures, settle, options)
     applied = apply(world, recipe.plan)
-    checks: list[Check] = [TimeForward(MINUTE), Directories(measures), LookUps(measures, scenario.look_ups_found)]
+    checks: list[Check] = [TimeForward(MINUTE_MS), Directories(measures), LookUps(measures, scenario.look_ups_found)]
     honest = [node for number, node in enumerate(ids) if number not in hostile]
     checks += [Trust(honest), LinksTook()]
     if not hostile:  # adversaries stay active until the end, so the network is never idle

@@ -15,8 +15,8 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.ids import Digest, Millis
+from consensus.time_units import HOUR_MS
 from netsim.replicas.holder import Disk, corrupt
-from node.overlay.replicas.custody import HOUR_MS
 
 TURN_MS: Final = 48 * HOUR_MS
 """How long a fickle disk answers challenges correctly."""

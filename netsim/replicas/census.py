@@ -13,9 +13,9 @@ from statistics import fmean
 from typing import Any, Final
 
 from consensus.ids import Digest
+from consensus.time_units import DAY_MS, HOUR_MS, YEAR_MS
 from netsim.engine.world import World
 from netsim.replicas.adversaries import SERVED, SHOWN, THROWN
-from netsim.replicas.loss import YEAR_MS
 from node.overlay.machine import Rejected
 from node.overlay.replica_protocol.host_messages import (
     Challenged,
@@ -287,7 +287,7 @@ class Census:
         self.surplus.append(sum(copies > self.wanted for copies in readable))
         count = Counter(min(copies, COPIES_SHOWN) for copies in readable)
         up = sum(node.up for node in self.world.nodes)
-        day = (self.world.now - self.begun) / 86_400_000
+        day = (self.world.now - self.begun) / DAY_MS
         none, one, two, three, more = (count[copies] for copies in range(COPIES_SHOWN + 1))
         repairs = len(self.repairs_ms)
         self.samples.append(Copies(day, up, none, one, two, three, more, repairs, self.last_copy_ms))
@@ -381,7 +381,7 @@ def quantiles(spans_ms: list[int]) -> dict[str, float] | None:
     ranked = sorted(spans_ms)
     at = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
     values = {name: ranked[min(len(ranked) - 1, len(ranked) * share // 100)] for name, share in at.items()}
-    return {name: round(ms / 3_600_000, 2) for name, ms in (*values.items(), ("mean", sum(ranked) // len(ranked)))}
+    return {name: round(ms / HOUR_MS, 2) for name, ms in (*values.items(), ("mean", sum(ranked) // len(ranked)))}
 
 
 def poisson_bounds(count: int, miss: float = 0.05) -> tuple[float, float]:

@@ -26,6 +26,7 @@ from consensus.errors import LucidError
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS
 from consensus.replicas.terms import COPIES_MAX, StorageTerms
+from consensus.time_units import HOUR_MS
 from netsim import network_rules
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
 from netsim.engine.replay import Recipe
@@ -35,7 +36,7 @@ from netsim.replicas.census import Census, poisson_bounds
 from netsim.replicas.holder import replica
 from netsim.replicas.population import PLACING_MS, KeySource, Population
 from node.overlay.replica_protocol.host_messages import Challenged, Stored
-from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
+from node.overlay.replicas.custody import ReplicateLimits
 
 SAMPLES: Final = 240
 AWAY_MAX: Final = 90

@@ -4,13 +4,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
+from consensus.time_units import DAY_MS, HOUR_MS
 from netsim.replicas.census import CLAIMED, LEFT, LYING, SPARE, UNREAD, Census, quantiles
 from netsim.replicas.durability import DurabilityStage, challenge_epochs
 from netsim.replicas.loss_estimate import loss_numbers
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.run import Run, capitalise, common_fields, outcome
 from node.overlay.expected_traffic import audit_traffic
-from node.overlay.replicas.custody import HOUR_MS
 
 
 def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
@@ -55,7 +55,7 @@ def tables(stage: DurabilityStage) -> dict[str, list[dict[str, Any]]]:
     return {
         "copies.csv": [asdict(sample) for sample in census.samples],
         "repairs.csv": [{"hours": round(ms / HOUR_MS, 3)} for ms in sorted(census.repairs_ms)],
-        "losses.csv": [{"day": (at - census.begun) / 86_400_000, "chunk": chunk.hex()} for at, chunk in census.losses],
+        "losses.csv": [{"day": (at - census.begun) / DAY_MS, "chunk": chunk.hex()} for at, chunk in census.losses],
     }
 
 

@@ -19,6 +19,7 @@ from consensus.ids import Digest, NodeId
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
 from consensus.replicas.terms import COPIES_MAX, StorageTerms
+from consensus.time_units import DAY_MS
 from netsim.engine.checks import Broken, Check, Report
 from netsim.engine.fault_types import Hours
 from netsim.engine.faults import hours_by_node, keep_hours
@@ -28,7 +29,7 @@ from netsim.engine.seeds import derive
 from netsim.engine.world import Started, World
 from netsim.replicas import holder
 from netsim.replicas.durability import InvalidOptionsError
-from netsim.replicas.population import AT_ONCE, DAY_MS
+from netsim.replicas.population import AT_ONCE
 from node.overlay.machine import Command, Machine
 from node.overlay.replica_protocol.host_messages import Fetch, Place, StoragePolicy, Stored, WithdrawChunk
 from node.overlay.replica_protocol.limits import ReplicateLimits

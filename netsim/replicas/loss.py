@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from math import comb, exp, expm1, lgamma, log, log1p
 from typing import Final, NamedTuple
 
-YEAR_MS: Final = 365 * 86_400_000
+from consensus.time_units import YEAR_MS
+
 SESSION_CHUNKS: Final = 25
 """The chunks of a one-hour session: video and audit trail, each cut every five minutes, and the metadata archive."""
 ACCURACY: Final = 3

@@ -13,11 +13,11 @@ from collections.abc import Mapping, Sequence
 from math import ceil, hypot
 from typing import Any, Final
 
+from consensus.time_units import DAY_MS, HOUR_MS, YEAR_MS
 from netsim.replicas.census import DEPARTURE, DISK, ROT, poisson_bounds, rate_of
-from netsim.replicas.loss import ACCURACY, YEAR_MS, Cheating, Hazard, LossModel, yearly_loss, yearly_rate
-from netsim.replicas.population import DAY_MS, Population
+from netsim.replicas.loss import ACCURACY, Cheating, Hazard, LossModel, yearly_loss, yearly_rate
+from netsim.replicas.population import Population
 from netsim.results.verdict import HELD, INCONCLUSIVE, NOT_JUDGED, VIOLATED, RateFinding
-from node.overlay.replicas.custody import HOUR_MS
 
 REPAIRS_NEEDED: Final = 30
 """The number of repairs from which their times say enough about the loss rate."""

@@ -25,6 +25,7 @@ from blake3 import blake3
 from consensus.ids import Digest, NodeId
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
+from consensus.time_units import DAY_MS, HOUR_MS, YEAR_MS
 from netsim.engine import fault_injection
 from netsim.engine.fault_types import Crash, Hours
 from netsim.engine.faults import Plan, apply, hours_by_node, keep_hours, restarts
@@ -36,13 +37,11 @@ from netsim.engine.world import Started, Stopped, World
 from netsim.replicas import holder
 from netsim.replicas.adversaries import Fickle, Forgetful, LyingDisk, Withholder, lot
 from netsim.replicas.census import DISK, ROT, Census
-from netsim.replicas.loss import YEAR_MS
 from node.overlay.machine import Command, Machine, Verify
 from node.overlay.replica_protocol.host_messages import Fetch, Place, StoragePolicy
-from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits, Signs
+from node.overlay.replicas.custody import ReplicateLimits, Signs
 from node.overlay.replicas.register import ERAS_KEPT
 
-DAY_MS: Final = 24 * HOUR_MS
 MONTH_MS: Final = YEAR_MS // 12
 PLACING_MS: Final = 24 * HOUR_MS
 """The time from the start by which every chunk must be placed."""

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Self
 
+from consensus.time_units import DAY_S, HOUR_S
 from netsim.engine.checks import judge
 from node.text.console import Console
 
@@ -56,8 +57,8 @@ class Curve:
 def format_duration(ms: int) -> str:
     """Format a duration with its two largest units."""
     seconds = ms // 1000
-    days = seconds // 86_400
-    hours = seconds // 3_600 % 24
+    days = seconds // DAY_S
+    hours = seconds // HOUR_S % 24
     minutes = seconds // 60 % 60
     if days:
         return f"{days} d {hours} h"

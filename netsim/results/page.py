@@ -11,7 +11,8 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
-from netsim.catalogue import MINUTE, named
+from consensus.time_units import MINUTE_MS
+from netsim.catalogue import named
 from netsim.engine.faults import without_empty_field
 from netsim.explain import describe_option, describe_scenario
 from netsim.network_rules import describe_network, describe_voters
@@ -104,7 +105,7 @@ def _readable_fault(line: str) -> str:
 
 
 def _format_ms(ms: float) -> str:
-    return format_duration(round(ms)) if ms >= MINUTE else f"{ms / 1000:g} s"
+    return format_duration(round(ms)) if ms >= MINUTE_MS else f"{ms / 1000:g} s"
 
 
 def document(title: str, parts: Sequence[str]) -> str:
@@ -283,7 +284,7 @@ def _key_metrics(numbers: Mapping[str, Any], decides: Mapping[str, Metric]) -> s
             interval = format_interval(metric, estimates[name]) if estimates else ""
             value = metric.format(known[name])
             unit = metric.unit + (f" (95 % interval: {interval})" if interval else "")
-            if not interval and re.search(r"_ms\b", name) and known[name] >= MINUTE:
+            if not interval and re.search(r"_ms\b", name) and known[name] >= MINUTE_MS:
                 value, unit = _format_ms(known[name]), ""
             cards.append(
                 f'<div><dt>{text(metric.title)}</dt><dd><b data-name="{text(name)}">{value}</b>'

@@ -24,8 +24,9 @@ from blake3 import blake3
 
 from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
+from consensus.time_units import MINUTE_MS
 from netsim.behaviour_files import load_behaviours
-from netsim.catalogue import MINUTE, Options, UnknownScenarioError, count_share, option_within
+from netsim.catalogue import Options, UnknownScenarioError, count_share, option_within
 from netsim.engine.fault_types import Hours
 from netsim.engine.faults import hours_by_node
 from netsim.engine.hours import format_hours, schedule_of
@@ -272,7 +273,7 @@ class EconomyStage:
         if night := self.recipe.option_values().get("sleep_h"):
             day = Hours(format_hours(60 * night, 60 * (24 - night)), until=self.recipe.duration_ms)
             hours = dict.fromkeys(range(len(case.operators) - 1), day) | hours
-        return {rig: schedule_of(own, self.recipe.duration_ms // MINUTE + 1) for rig, own in hours.items()}
+        return {rig: schedule_of(own, self.recipe.duration_ms // MINUTE_MS + 1) for rig, own in hours.items()}
 
     def _record(self, case: Case, economy: Economy, finished: Sequence[list[Share]]) -> None:
         """Add the rows of a simulation's last phase, with the ratios of each phase and of the control."""
@@ -573,6 +574,6 @@ def stage(recipe: Recipe) -> EconomyStage:
     if made.slots <= made.begins:
         raise UnknownScenarioError(
             f"work determines the leaders only from slot {made.begins}: "
-            f"run at least {-(-(made.begins + 1) * made.spec.slot_ms // MINUTE)} minutes"
+            f"run at least {-(-(made.begins + 1) * made.spec.slot_ms // MINUTE_MS)} minutes"
         )
     return made

@@ -63,7 +63,7 @@ from consensus.rewards.reward import (
     reward,
     work_done,
 )
-from netsim.engine.hours import MINUTE_MS
+from consensus.time_units import MINUTE_MS
 from netsim.engine.seeds import derive
 from netsim.rewards.operators import Operator, Persona, attendance, create_identities, work_of
 from netsim.rewards.strategies import HONEST, Collude, Strategy

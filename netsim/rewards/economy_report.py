@@ -6,7 +6,7 @@ from statistics import fmean
 from typing import Any, Final
 
 from consensus.blocks.block import REPORTS_MAX
-from netsim.catalogue import MINUTE
+from consensus.time_units import MINUTE_MS
 from netsim.results.chart import Axis, Figure, Panel, Series
 from netsim.results.lines import SummaryItem, SummaryTable, lines_of
 from netsim.results.run import Run, outcome
@@ -21,7 +21,7 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
     """Return the results of a run as JSON data. The per-row results are under `table`."""
     broken = stage.violations()
     slots = stage.played * stage.slots + stage.cut
-    steady_minutes = -(-stage.steady_needs * stage.spec.slot_ms // MINUTE)
+    steady_minutes = -(-stage.steady_needs * stage.spec.slot_ms // MINUTE_MS)
     return {
         "scenario": run.recipe.scenario,
         "seed": run.recipe.seed,

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from consensus.time_units import MINUTE_MS
 from netsim.behaviour_files import read_behaviours
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine.faults import Plan
@@ -69,7 +70,7 @@ def _network_file(args: argparse.Namespace, base: Scenario, table: Mapping[str, 
 def command_of(scenario: str, what: Recipe, settings: Mapping[str, str]) -> str:
     """Return the command line that repeats a run."""
     words = ["lucid-netsim", "run", scenario, "--nodes", str(what.nodes), "--seed", str(what.seed)]
-    words += ["--minutes", str(what.duration_ms // 60_000)]
+    words += ["--minutes", str(what.duration_ms // MINUTE_MS)]
     words += ["--behaviour", what.behaviour] if what.behaviour else []
     for key, value in settings.items():
         words += ["--option", f"{key}={value}"]

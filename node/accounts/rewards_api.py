@@ -14,6 +14,7 @@ from typing import Annotated, Any, ClassVar, Final
 from consensus.ids import Address, Digest, Millis
 from consensus.records import Size, pack, unpack
 from consensus.rewards.revenue import shares
+from consensus.time_units import DAY_MS
 from node.accounts import calls
 from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import ADDRESSES
@@ -32,7 +33,6 @@ EARNED: Final = "earned"
 """The table of pruned rewards: (reward, block) → KeptReward; (day, milliseconds) → the first block of that day;
 (begins) and (ends) → the first block of the newest range without a gap, and the block after it.
 """
-DAY_MS: Final = 86_400_000
 PPM: Final = 1_000_000
 _OTHERS: Final = Address(bytes(20))
 """A placeholder address that stands for all other token holders when this node's share is calculated."""

@@ -12,8 +12,8 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS, HOUR_MS
 from node.alerts import Alert, Severity
-from node.alerts.rules import DAY_MS, HOUR_MS
 from node.text.console import format_count, span
 
 KNOWN_LEAST: Final = 20

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final
 
+from consensus.time_units import HOUR_MS
 from node.alerts import Alert, AlertCause, AlertState, Severity
 from node.alerts.advice import advice_for
-from node.alerts.rules import HOUR_MS
 from node.text.ordinary_text import clean_line
 from pipeline.clock import wall_ms
 

@@ -13,12 +13,10 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from node.alerts import Alert, AlertCause, AlertState, Severity
 from node.alerts.advice import advice_for
 
-MINUTE_MS: Final = 60_000
-HOUR_MS: Final = 60 * MINUTE_MS
-DAY_MS: Final = 24 * HOUR_MS
 GONE_MS: Final = 15 * MINUTE_MS
 """How long a problem must be absent before its alert resolves, so that a flapping condition raises only one alert."""
 BLIND_MS: Final = HOUR_MS

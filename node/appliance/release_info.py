@@ -12,8 +12,8 @@ from blake3 import blake3
 
 from consensus.ids import Millis
 from consensus.records import Between, Most
+from consensus.time_units import HOUR_MS
 
-HOUR_MS: Final = 3_600_000
 NEVER: Final = Millis(0)
 LISTED: Final = "releases"
 """The name of the TUF target that holds `Releases`."""

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import Millis, SessionId
+from consensus.time_units import DAY_MS
 from node.backup_destinations.outcomes import BackupAccount, load_backup_status
 from node.backup_destinations.registry import load_receipts
 from node.home.trial_restore import is_declared_trial, is_restored
 from node.sessions.id_prefix import name_sessions
 from node.text.console import format_count, format_time
 
-DAY_MS: Final = 86_400_000
 OVERDUE_MS: Final = 2 * DAY_MS
 
 

@@ -4,7 +4,7 @@ import os
 from functools import partial
 from typing import Final
 
-from node.alerts.rules import DAY_MS, MINUTE_MS
+from consensus.time_units import DAY_MS, MINUTE_MS
 from node.backup.checks.results import CheckScope, Destinations, find_destinations
 from node.backup_destinations.outcomes import load_backup_status
 from node.home.data_directory import Home

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, reason
 from node.files.failures import clear_failure, report_failure
@@ -19,7 +20,6 @@ from node.tor.rotation import NewOnionUnreachableError, RotatingOnion, RotationU
 
 CHECK_INTERVAL_S: Final = 3600.0
 """The interval between checks for a due rotation."""
-DAY_MS: Final = 86_400_000
 
 
 class OnionRotator:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from consensus.time_units import DAY_MS
 from node.alerts import Alert, Severity, load_alerts, queue_alert
 from node.appliance.notify import extend
 from node.exits import CommandError, UnavailableError
@@ -30,7 +31,7 @@ from node.store.damage_reports import CRASHED, DatabaseDamagedError, listening_f
 from node.store.inspection import Inspection
 from node.store.integrity import DATA, REDO_MAGIC
 from node.store.lmdb import owning
-from node.store.repair_history import DAY_MS, PastRepair, load_repairs, save_repairs
+from node.store.repair_history import PastRepair, load_repairs, save_repairs
 from node.store.rows import encode
 from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files, release_chain_files, replace_database
 from node.text.console import format_count, format_time

@@ -7,17 +7,12 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.records import unpack
+from consensus.time_units import DAY_MS
 from node.admin_log.files import LogFiles
 from node.alerts.findings import Finding
 from node.appliance import recovery
 from node.backup.checks.results import COVERAGE_DAYS
-from node.backup.last_run import (
-    DAY_MS,
-    backup_command,
-    describe_deleted_elsewhere,
-    incomplete_warning,
-    load_overdue_warning,
-)
+from node.backup.last_run import backup_command, describe_deleted_elsewhere, incomplete_warning, load_overdue_warning
 from node.backup_destinations.outcomes import SCRUB, load_backup_status, load_failed_checks
 from node.backup_destinations.registry import load_receipts
 from node.control.client import answers, has_process

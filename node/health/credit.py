@@ -13,8 +13,8 @@ from typing import Final, NamedTuple, TypedDict
 
 from consensus.ids import MB
 from consensus.params import EPOCHS_PER_DAY, PER_MILLE, PPM, RULES_4
+from consensus.time_units import DAY_MS
 from node.alerts.findings import Finding
-from node.alerts.rules import DAY_MS
 from node.control.client import PATIENCE_S, ask
 from node.exits import CommandError
 from node.health.calls import DaemonStatus

@@ -14,12 +14,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from consensus.time_units import DAY_MS, MINUTE_MS
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 
 _VERSION: Final = 1
-_MINUTE_MS: Final = 60_000
-_DAY_MS: Final = 24 * 60 * _MINUTE_MS
 _SPARE_INTERVALS: Final = 16
 """Intervals that are stored beyond those shown, so that those of a wrong clock displace none that are shown."""
 
@@ -32,10 +31,10 @@ class ChartPeriod(NamedTuple):
 
 
 PERIODS: Final[Mapping[str, ChartPeriod]] = {
-    "day": ChartPeriod(15 * _MINUTE_MS, 96),
-    "month": ChartPeriod(_DAY_MS // 4, 120),
-    "year": ChartPeriod(3 * _DAY_MS, 122),
-    "decade": ChartPeriod(30 * _DAY_MS, 122),
+    "day": ChartPeriod(15 * MINUTE_MS, 96),
+    "month": ChartPeriod(DAY_MS // 4, 120),
+    "year": ChartPeriod(3 * DAY_MS, 122),
+    "decade": ChartPeriod(30 * DAY_MS, 122),
 }
 
 

@@ -10,8 +10,9 @@ from collections.abc import Callable, Mapping
 from importlib.metadata import version
 from typing import Final, Literal
 
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from node.alerts.advice import released_code
-from node.alerts.rules import GONE_MS, HOUR_MS, MINUTE_MS, RULES, AlertRule
+from node.alerts.rules import GONE_MS, RULES, AlertRule
 from node.alerts.state import HealthState
 from node.health.calls import DaemonStatus, TorSummary
 from node.network_spec.calls import FinalityStatus

@@ -21,10 +21,11 @@ from urllib.parse import quote, unquote_to_bytes
 
 from consensus.ids import Millis, SessionId
 from consensus.replicas.placement import REPLICAS
+from consensus.time_units import DAY_MS, HOUR_MS, WEEK_MS
 from node.alerts import Alert, AlertCause, AlertState, Severity, queue_alert
 from node.alerts.anomalies import COMPARED_DAYS, PastSession, check_aborted, check_interrupted, check_length
 from node.alerts.findings import Check, Finding
-from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS, evaluate_rules
+from node.alerts.rules import BLIND_MS, evaluate_rules
 from node.alerts.state import HealthState, load_health_state, store_health_state
 from node.alerts.weekly_report import WEEKLY, report
 from node.control.client import PATIENCE_S, connect, peer_pid
@@ -60,7 +61,6 @@ from pipeline.clock import wall_ms
 from pipeline.programs import enter
 
 OWED_MS: Final = 2 * DAY_MS
-WEEK_MS: Final = 7 * DAY_MS
 HELD_PART: Final = 0.8
 SESSIONS: Final = 1_000
 """The number of newest sessions checked for anomalies, in addition to those that were open at the last check."""

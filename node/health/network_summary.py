@@ -4,7 +4,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from node.alerts.rules import HOUR_MS
+from consensus.time_units import HOUR_MS
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.calls import DaemonStatus

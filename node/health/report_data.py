@@ -5,11 +5,12 @@ from contextlib import suppress
 from typing import Final
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS
 from node.accounts.calls import REWARDS, RewardsArguments
 from node.accounts.monthly_earnings import fetch_rewards
 from node.alerts import Severity, load_alerts
 from node.alerts.anomalies import PastSession
-from node.alerts.rules import DAY_MS, RULES
+from node.alerts.rules import RULES
 from node.alerts.state import load_health_state
 from node.alerts.weekly_report import NodeWeek
 from node.control.client import ask

@@ -8,6 +8,7 @@ from typing import Final, Literal, TypedDict, cast
 
 from consensus.ids import SessionId
 from consensus.replicas.placement import REPLICAS
+from consensus.time_units import HOUR_MS
 from node.alerts.findings import Finding
 from node.alerts.state import load_health_state
 from node.backup.checks.results import CheckSummary, check_summary
@@ -87,7 +88,7 @@ _INSTALLING: Final = (
     "the node is installing a checkpoint, which can take an hour for an old network: "
     "keep it running; its log shows the progress"
 )
-_DAEMON_DELAY_MS: Final = 2 * 3_600_000
+_DAEMON_DELAY_MS: Final = 2 * HOUR_MS
 """A daemon applies the retention policy hourly, so it is late only after this time."""
 
 

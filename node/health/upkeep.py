@@ -5,7 +5,7 @@ The monitor reports on these jobs, so it is not imported here: the catalogue pas
 
 from typing import Final
 
-from node.alerts.rules import MINUTE_MS
+from consensus.time_units import MINUTE_MS
 from node.backup.upkeep import BACKUP, DRILL, ERASURE, FULL_DRILL, READ_BACK
 from node.files.failures import clear_failure
 from node.search.upkeep import INDEX

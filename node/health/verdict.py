@@ -11,10 +11,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
+from consensus.time_units import HOUR_MS
 from node.alerts import Severity
 from node.alerts.advice import advice_for, worst_first
 from node.alerts.findings import Finding
-from node.alerts.rules import HOUR_MS, RULES
+from node.alerts.rules import RULES
 from node.alerts.state import load_health_state
 from node.backup.upkeep import BACKUP, BACKUP_LANE
 from node.exits import CommandError

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from consensus.time_units import DAY_S
 from node.exits import UsageError
 from node.text import value_parsers
 
@@ -614,7 +615,7 @@ class Config:
 
 def _seconds(length: str) -> int:
     number, unit = re.match(r"(\d*) ?(.?)", length).groups()  # type: ignore[union-attr]
-    return int(number or 0) * _DAYS.get(unit, 0) * 86_400
+    return int(number or 0) * _DAYS.get(unit, 0) * DAY_S
 
 
 SETTINGS: Final[Mapping[str, SettingSpec]] = {each.name: each.metadata["spec"] for each in fields(Config)}

@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import cache
 from typing import Final
 
+from consensus.time_units import DAY_MS
 from node.alerts import Alert, AlertState, load_alerts, queue_alert
 from node.alerts.channels import channels_of
 from node.alerts.delivery import AlertSender
 from node.alerts.desktop import DesktopAlerts
-from node.alerts.rules import DAY_MS
 from node.control.client import answers
 from node.exits import CommandError
 from node.files.failures import clear_failure, report_failure

@@ -10,13 +10,14 @@ from typing import Final
 import trio
 
 from consensus.encoding import MalformedError
+from consensus.time_units import HOUR_MS
 from node.exits import UnavailableError, UsageError
 from node.files.input_files import read_input
 from node.home.data_directory import Home
 from node.joining.enrolment import FetchedNetwork
 from node.joining.link import JoinLink, has_link, is_usable, pasted_network, read_link
 from node.joining.welcome import EXCHANGE_S, Welcome, request_welcome
-from node.net.contacts import HOUR_MS, MemberContact, with_invited
+from node.net.contacts import MemberContact, with_invited
 from node.net.loopback import Loopback
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 from node.network_spec.membership import joined_network, parse_network_file

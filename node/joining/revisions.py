@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from consensus.params import RULES_3
 from consensus.signing import KeyPair
+from consensus.time_units import DAY_MS
 from node.alerts.passed_files import REVISION, PassedFile, note_passed
 from node.exits import UsageError
 from node.files.output_files import output
@@ -32,7 +33,7 @@ from pipeline.clock import wall_ms
 if TYPE_CHECKING:
     from node.network_spec.adoption import StoredChain
 
-_REMINDER_MS: Final = 30 * 24 * 3_600_000
+_REMINDER_MS: Final = 30 * DAY_MS
 _BY_VOTERS: Final = "a voter proposes new ones with `lucid-node network upgrade --bootstrap NODE@MULTIADDR`"
 
 

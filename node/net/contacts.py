@@ -17,13 +17,13 @@ from typing import Annotated, ClassVar, Final
 
 from consensus.ids import Millis, NodeId
 from consensus.records import Most, Size, pack, unpack
+from consensus.time_units import HOUR_MS
 from node.files.state_file import OnDamage, StateFile
 from node.overlay.feeds.advert import ADDRESSES_MAX
 from pipeline import durable
 
 CONTACTS_MAX: Final = 256
 """The number of members that are remembered. Those that were connected most recently are kept."""
-HOUR_MS: Final = 3_600_000
 
 Addresses = Annotated[tuple[Annotated[bytes, Most(128)], ...], Most(ADDRESSES_MAX)]
 

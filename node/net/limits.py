@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from consensus.machine.pool_messages import POOL_MESSAGE_BYTES_MAX
+from consensus.time_units import HOUR_MS
 from node.overlay import wire
 from node.overlay.consensus import agreement, clocks, witness_frames
 from node.overlay.feeds import reconcile_frames
@@ -44,7 +45,7 @@ class SwarmLimits:
     """Addresses tried per peer."""
     backoff_ms: int = 1_000
     backoff_most_ms: int = 60_000
-    rest_most_ms: int = 3_600_000
+    rest_most_ms: int = HOUR_MS
     """The longest pause between routine dials of an absent peer."""
     rest_alone_ms: int = 300_000
     """The same while no peer is connected, since the fault may then be our own connection."""

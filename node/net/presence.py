@@ -15,6 +15,7 @@ import trio
 from consensus.backoff import RetryDelays
 from consensus.calendar import Timeline, interim_seed
 from consensus.ids import Millis, Network, NodeId
+from consensus.time_units import DAY_MS
 from node.net.addresses import AddressBook
 from node.net.host import Host
 from node.overlay.feeds.advert import Advert, read_advert, registry, write_advert
@@ -25,9 +26,9 @@ from node.overlay.kademlia.queries import Located
 from node.overlay.peer import Peer
 from node.runtime.calendar_waits import wait_for_moment, wait_period
 
-LIFE_MS: Final = 7 * 86_400_000
+LIFE_MS: Final = 7 * DAY_MS
 """The lifetime of an advert. A node that has left is unlisted after this time, but stays a contact."""
-RENEWED_MS: Final = 86_400_000
+RENEWED_MS: Final = DAY_MS
 TWIN_MS: Final = 10_000
 """An entry under our key that we did not write, dated this long after startup, means another process has our key."""
 TWIN_S: Final = 600

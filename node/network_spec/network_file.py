@@ -30,6 +30,7 @@ from consensus.params import ERA_LOT, RANK_MS_MIN, RULES_1, RULES_2, RULES_3, RU
 from consensus.records import Added, Between, Most, Size, from_value, pack, unpack
 from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
 from consensus.signing import KeyPair, digest, verify
+from consensus.time_units import DAY_S
 from node.network_spec.payout_config import Payouts
 from node.network_spec.stages import STAGES_MAX, PayoutStage, check_first, check_successor, without_postponed
 from node.text.pasted_text import decode_base32, decode_code, has_prefix
@@ -488,7 +489,7 @@ def _check_lease(storage: StorageTerms, genesis: Genesis) -> None:
         raise MalformedError("a lease must last at least one epoch, and end within 2^32 epochs of the genesis")
     if storage.lease_epochs is None or genesis.mode is Mode.DEVNET:
         return
-    if storage.lease_epochs * genesis.timing.hour_slots * genesis.timing.slot_s < LEASE_DAYS_MIN * 86_400:
+    if storage.lease_epochs * genesis.timing.hour_slots * genesis.timing.slot_s < LEASE_DAYS_MIN * DAY_S:
         raise MalformedError(f"a lease must last at least {LEASE_DAYS_MIN} days, except on a devnet")
 
 

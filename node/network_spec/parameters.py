@@ -23,6 +23,7 @@ from consensus.params import (
     validate_params,
 )
 from consensus.replicas.placement import REPLICAS
+from consensus.time_units import DAY_S
 from node.exits import UsageError
 from node.network_spec.network_file import LEASE_DAYS_MIN, Mode, Timing
 from node.network_spec.storage_terms import default_storage
@@ -176,6 +177,6 @@ def create_command(params: Params, rules: int, copies: int | None = None, lease_
     default = default_storage(rules)
     if copies not in {None, default.copies}:
         words.append(f"--copies {copies}")
-    if lease_days is not None and lease_days * 86_400 != default.lease_s:
+    if lease_days is not None and lease_days * DAY_S != default.lease_s:
         words.append(f"--lease {lease_days}d" if lease_days else "--lease none")
     return " ".join([*words, f" # rounded up: {', '.join(rounded)}"] if rounded else words)

@@ -6,10 +6,9 @@ from typing import Final
 from consensus.ids import Millis
 from consensus.params import RULES_3
 from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
+from consensus.time_units import DAY_S, YEAR_S
 from node.network_spec.network_file import Genesis, NetworkTerms
 from node.text.console import format_count, format_time, span
-
-_YEAR_S: Final = 365 * 86_400
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +26,7 @@ class StorageChoice:
 
 
 NO_CHOICE: Final = StorageChoice()
-DEFAULT_STORAGE: Final = StorageChoice(5, 2 * _YEAR_S)
+DEFAULT_STORAGE: Final = StorageChoice(5, 2 * YEAR_S)
 
 
 def default_storage(rules: int) -> StorageChoice:
@@ -62,8 +61,8 @@ def describe_lease(terms: NetworkTerms) -> str | None:
     """Return the length of the network's lease, such as 2 years, or None if it has none."""
     if (length := lease_ms(terms)) is None:
         return None
-    years, rest = divmod(length // 1_000, _YEAR_S)
-    return format_count(years, "year") if years and rest < 86_400 else span(length)
+    years, rest = divmod(length // 1_000, YEAR_S)
+    return format_count(years, "year") if years and rest < DAY_S else span(length)
 
 
 def describe_storage(terms: NetworkTerms) -> list[str]:

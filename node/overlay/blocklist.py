@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from consensus.backoff import doubled
 from consensus.ids import Millis, NodeId
+from consensus.time_units import DAY_MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,8 +22,8 @@ class BlockLimits:
 
     first_ms: int = 600_000
     """Only ten minutes, so that a bug or a version mismatch does not cost an honest node a whole day."""
-    longest_ms: int = 86_400_000
-    forget_ms: int = 86_400_000
+    longest_ms: int = DAY_MS
+    forget_ms: int = DAY_MS
     """A spammer that returns as soon as possible gets eight attempts on the first day, and then one a day."""
     peers_max: int = 4096
 

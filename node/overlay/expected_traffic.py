@@ -14,6 +14,7 @@ from consensus.ids import Digest
 from consensus.merkle import SEGMENT
 from consensus.params import MAINNET, WITNESSES
 from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX, Segment, segment_count
+from consensus.time_units import YEAR_MS
 from node.overlay.consensus import witness_frames as witness
 from node.overlay.pubsub.topics import GossipLimits
 from node.overlay.replica_protocol import replica_frames
@@ -22,7 +23,7 @@ from node.overlay.replicas import sampling
 
 CHUNK_BYTES: Final = 2_600_000
 """A typical sealed chunk: an hour of office work takes 65 MB (docs/internals/measurements.md) in 25 chunks."""
-MONTH_MS: Final = 365 * 86_400_000 // 12
+MONTH_MS: Final = YEAR_MS // 12
 TURNOVER: Final = 0.56
 """The share of its stored data that a node receives each month as new and repaired replicas.
 

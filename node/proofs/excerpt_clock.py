@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from typing import Final, NamedTuple
 
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from node.exits import ErrorId, UsageError
 from node.sessions.export.coverage import Span
 from node.text import value_parsers
@@ -14,8 +15,7 @@ _TIME: Final = re.compile(
     r"(?:(?P<day>\d{4}-\d\d-\d\d)[ t]\s*)?(?P<hour>\d\d?)(?P<rest>:\d\d(?::\d\d(?:\.\d+)?)?)"
     r"\s*(?:(?P<word>am|pm|uhr)\b)?\s*(?P<zone>[a-z][\w/+:-]*|\+[\d:]+)?"
 )
-_MINUTE_MS: Final = 60_000
-_HALF_DAY_MS: Final = 12 * 3_600_000
+_HALF_DAY_MS: Final = 12 * HOUR_MS
 
 
 class ClockSpanError(value_parsers.InvalidValueError):
@@ -95,10 +95,10 @@ class ClockSpan:
         if self.end is None:  # "14:05-end" also names a recording that started at 14:05:20
             assert self.start is not None
             starts = self.start.instants(day)
-            return starts, {max(starts) + _MINUTE_MS}
+            return starts, {max(starts) + MINUTE_MS}
         ends = self.end.instants(day)
         if self.start is None:
-            return {min(ends) - _MINUTE_MS}, ends
+            return {min(ends) - MINUTE_MS}, ends
         starts = self.start.instants(day)
         if max(ends) > min(starts):
             return starts, ends

@@ -3,7 +3,7 @@
 import os
 from typing import Final
 
-from node.alerts.rules import HOUR_MS
+from consensus.time_units import HOUR_MS
 from node.upkeep.declaration import (
     JobContext,
     TriggerInputs,

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from consensus.time_units import HOUR_MS
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.network_spec.membership import joined_network
@@ -23,7 +24,7 @@ from node.text.console import format_time
 
 RELEASED_MS: Final = calendar.timegm((2027, 1, 1, 0, 0, 0)) * 1000
 """A day shortly before this release."""
-TOLERANCE_MS: Final = 3_600_000
+TOLERANCE_MS: Final = HOUR_MS
 """How far ahead of the local clock another machine's time may be. Hours of error make onion services unreachable."""
 _SAMPLE: Final = 100
 """The number of newest sessions among which the node's own are looked for."""

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NotRequired, TypedDict, cast
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS
 from node.backup_destinations.outcomes import has_old_passphrase
 from node.backup_destinations.receipts import BackupReceipt
 from node.backup_destinations.registry import load_receipts, unrecorded_backup_time
@@ -30,7 +31,7 @@ from node.wallet.vault import needs_passphrase
 Level = Literal["replicated", "backed_up", "unconfirmed", "unprotected"]
 """`unconfirmed` means that the session is older than a backup that left no receipt."""
 LEVELS: Final[tuple[Level, ...]] = ("replicated", "backed_up", "unconfirmed", "unprotected")
-GRACE_MS: Final = 2 * 86_400_000
+GRACE_MS: Final = 2 * DAY_MS
 """How long a closed session may wait for the next backup before that is a problem."""
 
 

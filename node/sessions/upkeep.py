@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from node.alerts.rules import HOUR_MS, MINUTE_MS
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from node.home.data_directory import Home
 from node.sessions.recording.journal_lock import is_recording
 from node.store.integrity import DATA

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from consensus.time_units import DAY_MS
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 
-DAY_MS: Final = 86_400_000
 REMEMBERED_DAYS: Final = 7
 FAILING_REPAIRS: Final = 3
 """A disk counts as failing after this many repairs within REMEMBERED_DAYS."""

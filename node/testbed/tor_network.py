@@ -47,6 +47,7 @@ from typing import Final
 import trio
 
 from consensus.errors import LucidError
+from consensus.time_units import DAY_S
 from node.files.file_lock import file_lock
 from node.net.endpoints import PATH_BYTES_MAX
 from node.runtime.nursery import bare_nursery
@@ -76,7 +77,7 @@ Source: rend-spec, "Managing revision counters".
 """
 _CIRCUITS: Final = 40
 """Circuits built through each relay at startup, about 50 KB. tor measures bandwidth over 10 s, in whole KB/s."""
-_RENEWAL_S: Final = 180 * 86_400
+_RENEWAL_S: Final = 180 * DAY_S
 """A network starts with a certificate that is valid for at least this long."""
 _STEP_S: Final = 0.1
 """Polling interval for a starting tor. There is no notification when its socket appears."""

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from consensus.params import Params
+from consensus.time_units import MINUTE_MS
 from node.exits import UnavailableError, UsageError
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
@@ -155,7 +156,7 @@ def check_duration(plan: TrialPlan, params: Params) -> None:
     least_ms = EPOCHS_MIN * params.hour_slots * params.slot_ms
     if plan.duration_ms < least_ms:
         raise UsageError(
-            f"a trial of this network needs at least {-(-least_ms // 60_000):,} minutes: raise --minutes, "
+            f"a trial of this network needs at least {-(-least_ms // MINUTE_MS):,} minutes: raise --minutes, "
             "or simulate and create a faster network with slot_s and hour_slots"
         )
 

@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final, Literal, TextIO
 
+from consensus.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from node.exits import UnavailableError, UsageError, reason
 from node.text.ordinary_text import CONTROLS
 
@@ -302,7 +303,7 @@ def clock(seconds: float) -> str:
 
 def span(ms: float) -> str:
     """Format a duration in one rounded unit, such as 3 days, 62 hours or 40 minutes."""
-    for unit, of in (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000)):
+    for unit, of in (("day", DAY_MS), ("hour", HOUR_MS), ("minute", MINUTE_MS)):
         if ms >= (3 if unit == "day" else 2) * of:
             return f"{round(ms / of)} {unit}s"
     return f"{max(1, round(ms / 1000))} seconds" if ms >= 1500 else "1 second"

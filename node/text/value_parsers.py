@@ -15,6 +15,7 @@ from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from itertools import dropwhile
 from typing import Any, Final
 
+from consensus.time_units import DAY_S, HOUR_S, WEEK_S, YEAR_S
 from node.exits import ErrorId, IdentifiedError
 from node.text.ordinary_text import is_ordinary_line, normalise_text
 
@@ -130,11 +131,11 @@ def integer(text: str, low: int, high: int, what: str, unit: str = "") -> int:
 _SECONDS: Final = {
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1),
     **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60),
-    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3600),
-    **dict.fromkeys(("d", "day", "days"), 86_400),
-    **dict.fromkeys(("w", "week", "weeks"), 604_800),
+    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), HOUR_S),
+    **dict.fromkeys(("d", "day", "days"), DAY_S),
+    **dict.fromkeys(("w", "week", "weeks"), WEEK_S),
 }
-_BELOW: Final = {604_800: 86_400, 86_400: 3600, 3600: 60, 60: 1}
+_BELOW: Final = {WEEK_S: DAY_S, DAY_S: HOUR_S, HOUR_S: 60, 60: 1}
 """The implied unit of a bare number after each unit: 1h30 is one hour and 30 minutes."""
 
 
@@ -142,7 +143,7 @@ def duration(text: str) -> float:
     """Parse a duration into seconds: 90, 90s, 5 min, 1h30m, 2 days, 1:30 (minutes and seconds) or 1:02:03."""
     plain = line(text)
     if clock := re.fullmatch(r"(?:(\d+):)?(\d+):([0-5]\d(?:\.\d+)?)", plain):
-        seconds = int(clock[1] or 0) * 3600 + int(clock[2]) * 60 + float(clock[3])
+        seconds = int(clock[1] or 0) * HOUR_S + int(clock[2]) * 60 + float(clock[3])
     elif re.fullmatch(r"\d+(\.\d*)?(e\d+)?", plain, re.IGNORECASE):
         seconds = float(plain)
     else:
@@ -166,10 +167,10 @@ def lease(text: str) -> int:
     plain = line(text).lower()
     if plain in {"none", "off", "never"}:
         return 0
-    units = _SECONDS | dict.fromkeys(("y", "year", "years"), year := 365 * 86_400)
-    units |= dict.fromkeys(("mo", "month", "months"), 30 * 86_400)
+    units = _SECONDS | dict.fromkeys(("y", "year", "years"), YEAR_S)
+    units |= dict.fromkeys(("mo", "month", "months"), 30 * DAY_S)
     match _parts(plain):
-        case [(number, unit)] if 1 <= number * units.get(unit, 0) <= 100 * year:
+        case [(number, unit)] if 1 <= number * units.get(unit, 0) <= 100 * YEAR_S:
             return round(number * units[unit])
         case _:
             raise ArgumentTypeError(f"{text!r} is not a lease: write 180d, 6mo, 2y (at most 100y) or none")
@@ -183,7 +184,7 @@ def stages(text: str) -> list[tuple[int, int]]:
         if match is None or int(match[1]) > 100:
             raise ArgumentTypeError(f"{part.strip()!r} is not a rollout stage: write 5% 0h, 25% 24h, 100% 72h")
         steps.append(
-            (0 if re.fullmatch(r"0\s*\w*", match[2].strip()) else round(duration(match[2]) / 3600), int(match[1]))
+            (0 if re.fullmatch(r"0\s*\w*", match[2].strip()) else round(duration(match[2]) / HOUR_S), int(match[1]))
         )
     if steps != sorted(steps) or [share for _, share in steps] != sorted({share for _, share in steps}):
         raise ArgumentTypeError(

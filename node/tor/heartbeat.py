@@ -17,12 +17,12 @@ from typing import Final
 
 import trio
 
+from consensus.time_units import HOUR_S
 from node.tor.control import TorCommandError, TorControl
 from node.tor.interface import TorLimits
 from pipeline.clock import uptime_ms, wall_ms
 
 _CELL_BYTES: Final = 514
-_HOUR_S: Final = 3_600
 
 NETWORK = "network"
 SILENCE = "silence"
@@ -118,7 +118,7 @@ class Heartbeat:
         rest = self._skew + _boot_time() - self._skewed_at
         if self._skew < 0:
             rest = -rest
-        return -3 * _HOUR_S <= rest <= min(_HOUR_S, abs(self._skew) / 2)
+        return -3 * HOUR_S <= rest <= min(HOUR_S, abs(self._skew) / 2)
 
 
 def _boot_time() -> float:

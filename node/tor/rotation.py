@@ -21,6 +21,7 @@ import trio
 from consensus.errors import LucidError
 from consensus.ids import Millis
 from consensus.records import Size, unpack
+from consensus.time_units import DAY_MS
 from node.net.endpoints import Endpoint
 from node.runtime.calendar_waits import wait_for_moment
 from node.runtime.nursery import bare_nursery
@@ -29,7 +30,7 @@ from node.tor.onion import Bytes32, Onion, OnionRotation, SignedOnion, onion_of
 from node.tor.socks import DialFailedError
 from pipeline.clock import wall_ms
 
-OVERLAP_MS: Final = 14 * 24 * 3_600_000
+OVERLAP_MS: Final = 14 * DAY_MS
 _NEVER: Final = Millis(0)
 _PROBES: Final = 8
 _PROBE_S: Final = 5.0

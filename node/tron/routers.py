@@ -17,6 +17,7 @@ from importlib.resources import files
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address, Digest, keccak256
+from consensus.time_units import DAY_S, HOUR_S
 from node.ethereum.abi import AbiError, decode, encode
 from node.text.amounts import format_amount
 from node.tron.addresses import format_address
@@ -24,7 +25,7 @@ from node.tron.transactions import Deploy, encode_abi, message_digest
 
 UNLIMITED: Final = (1 << 64) - 1
 """The value of a cap that imposes no limit."""
-CHANGE_DELAY_S: Final = 2 * 86_400
+CHANGE_DELAY_S: Final = 2 * DAY_S
 """The time between proposing and applying a change of keys or caps (`changeDelay` in PayoutRouter2.sol)."""
 SETTINGS_TYPES: Final = ("address", "address", "uint64", "uint64", "uint64")
 _DEPLOYED: Final = ("PayoutRouter2", "PayoutRouterKYC2", "PayoutRouterV0", "PayoutRouterKYC", "TestUSDT")
@@ -301,7 +302,7 @@ _REFUSALS: Final[Mapping[str, Callable[..., str]]] = {
     "ChangePending()": lambda: "another change of the routers is pending: apply or cancel it first",
     "NoSuchChange()": lambda: "this change of the routers is not pending: see `lucid-node treasury routers`",
     "ChangeNotDue(uint64)": lambda _due: (
-        f"a change of the routers must wait {CHANGE_DELAY_S // 3_600} hours: see `lucid-node treasury routers`"
+        f"a change of the routers must wait {CHANGE_DELAY_S // HOUR_S} hours: see `lucid-node treasury routers`"
     ),
 }
 

@@ -16,13 +16,14 @@ from typing import Any, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, keccak256
+from consensus.time_units import DAY_MS
 from node.ethereum.secp256k1 import signer_of_digest
 from node.tron.addresses import PREFIX
 from node.tron.messages import RAW, TRANSACTION, UNREADABLE, message
 
 RAW_BYTES_MAX: Final = 500_000
 """The largest transaction that TRON accepts."""
-EXPIRES_MS_MAX: Final = 24 * 3_600_000
+EXPIRES_MS_MAX: Final = DAY_MS
 """The latest expiry that TRON accepts, counted from its newest block."""
 _URL: Final = b"type.googleapis.com/protocol."
 _MOST: Final = (1 << 63) - 1

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import Final, TypedDict
 
+from consensus.time_units import HOUR_MS
 from node.alerts.findings import Finding
 from node.appliance.installed_versions import Versions
-from node.appliance.release_info import HOUR_MS
 from node.files.state_file import DamagedFileError
 from node.home.data_directory import Home
 from node.updates.preferences import UpdatePreferences, load_preferences

@@ -8,9 +8,10 @@ from itertools import takewhile
 from typing import Final
 
 from consensus.ids import Millis
+from consensus.time_units import HOUR_MS
 from node.alerts import Alert, Severity, queue_alert
 from node.appliance.installed_versions import SOURCE_LOST, Switch, UpdateState, Versions
-from node.appliance.release_info import HOUR_MS, Release, current_platform
+from node.appliance.release_info import Release, current_platform
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.home.data_directory import Home
 from node.net.endpoints import Endpoint

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Generic, NotRequired, TypedDict, TypeVar
 
 from consensus.ids import Millis
-from node.alerts.rules import DAY_MS, MINUTE_MS
+from consensus.time_units import DAY_MS, MINUTE_MS
 from node.files.state_file import FileChecks
 from node.home.data_directory import Home
 from node.home.settings import Config

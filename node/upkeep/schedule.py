@@ -5,7 +5,8 @@ from enum import StrEnum
 from typing import Final, TypedDict
 
 from consensus.backoff import doubled
-from node.alerts.rules import BLIND_MS, DAY_MS, HOUR_MS
+from consensus.time_units import DAY_MS, HOUR_MS
+from node.alerts.rules import BLIND_MS
 from node.upkeep.declaration import TriggerInputs, UpkeepJob, UpkeepOutcome
 
 

@@ -28,12 +28,13 @@ from nacl.exceptions import CryptoError
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Millis, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
+from consensus.time_units import HOUR_MS
 from node.exits import CheckFailedError, UsageError
 from node.text.pasted_text import decode_code, find_code
 from node.wallet.vault import MEMORY_BYTES, OPS
 
 PREFIX: Final = "lucid-pair:"
-LIFE_MS: Final = 3_600_000
+LIFE_MS: Final = HOUR_MS
 CODE_LETTERS: Final = 16
 LETTERS: Final = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 """Crockford's base32 alphabet, which has no easily confused characters."""

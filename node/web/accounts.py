@@ -19,6 +19,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
+from consensus.time_units import DAY_S, HOUR_S
 from node.exits import CheckFailedError, ErrorId, UnavailableError, UsageError, explain_os_errors, reason
 from node.files.state_file import DamagedFileError
 from node.wallet.sign_in_factors import (
@@ -60,8 +61,8 @@ ROLES: Final[Mapping[str, frozenset[Scope]]] = {
     "operator": frozenset(Scope),
 }
 LINK_S: Final = 15 * 60
-PROOF_LINK_S: Final = 7 * 86_400
-LOGIN_S: Final = 12 * 3600
+PROOF_LINK_S: Final = 7 * DAY_S
+LOGIN_S: Final = 12 * HOUR_S
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
 _SECRET_CHARACTERS: Final = 43
 """The length of 32 bytes in base64."""

@@ -16,6 +16,7 @@ from functools import cache
 from typing import Final, NamedTuple, NewType, Self
 
 from consensus.errors import LucidError
+from consensus.time_units import DAY_MS
 from pipeline.stream import Stream
 
 GAP_REASON_MAX: Final = 200
@@ -37,7 +38,7 @@ _FIELDS: Final = {
     "grouped": _Field("[0-9,]+", "{:,}".format),
     "seconds": _Field("[0-9.e+-]+", lambda ms: f"{ms / 1000:g}"),
     "tenths": _Field(r"[0-9]+\.[0-9]", lambda ms: f"{ms / 1000:.1f}"),
-    "days": _Field("[0-9.e+-]+", lambda ms: f"{ms / 86_400_000:g}"),
+    "days": _Field("[0-9.e+-]+", lambda ms: f"{ms / DAY_MS:g}"),
     "time": _Field("[0-9: -]+ UTC", lambda ms: time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(ms / 1000))),
     "key": _Field("[0-9a-f]{64}", "{:064x}".format),
     "stream": _Field("|".join(stream.name.lower() for stream in Stream), lambda number: Stream(number).name.lower()),

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 import pytest
 
+from consensus.time_units import DAY_MINUTES, DAY_MS
 from netsim import whatif
 from netsim.__main__ import main
 from netsim.catalogue import UnknownScenarioError
-from netsim.engine.hours import DAY
 from netsim.engine.world import EPOCH
 from netsim.forecast import choices, choices_report
 from netsim.forecast.club_runs import (
@@ -28,7 +28,6 @@ from netsim.forecast.club_runs import (
     simulate_finality,
 )
 from netsim.forecast.groups import EXAMPLE, MONTH_DAYS, ClubDescription, outages, read
-from netsim.replicas.population import DAY_MS
 from node.alerts.rules import RULES
 from node.cli import parser
 from node.health.finality import STALLED_EPOCHS
@@ -74,12 +73,12 @@ def test_choices_can_be_compared_without_groups(describe) -> None:
 @pytest.mark.parametrize(
     ("hours", "zone", "online"),
     [  # minutes from Thursday, 00:00 UTC
-        ("08:00-23:00", "Europe/Berlin", [(420 + day * DAY, 1320 + day * DAY) for day in range(7)]),
-        ("Thu 22:00-06:00", "UTC", [(1320, DAY + 360)]),
-        ("Fri 9am-5pm", "asia/kolkata", [(DAY + 210, DAY + 690)]),
-        ("Fri 09:00-17:00", "UTC+5:45", [(DAY + 195, DAY + 675)]),
-        ("Wed 20:00-21:00", "America/St_Johns", [(0, 30), (7 * DAY - 30, 7 * DAY)]),
-        ("Sat-Sun all day", "UTC", [(2 * DAY, 4 * DAY)]),
+        ("08:00-23:00", "Europe/Berlin", [(420 + day * DAY_MINUTES, 1320 + day * DAY_MINUTES) for day in range(7)]),
+        ("Thu 22:00-06:00", "UTC", [(1320, DAY_MINUTES + 360)]),
+        ("Fri 9am-5pm", "asia/kolkata", [(DAY_MINUTES + 210, DAY_MINUTES + 690)]),
+        ("Fri 09:00-17:00", "UTC+5:45", [(DAY_MINUTES + 195, DAY_MINUTES + 675)]),
+        ("Wed 20:00-21:00", "America/St_Johns", [(0, 30), (7 * DAY_MINUTES - 30, 7 * DAY_MINUTES)]),
+        ("Sat-Sun all day", "UTC", [(2 * DAY_MINUTES, 4 * DAY_MINUTES)]),
     ],
 )
 def test_hours_are_in_the_zone_of_their_group(describe, hours, zone, online) -> None:

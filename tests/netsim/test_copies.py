@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from consensus.replicas.placement import REPLICAS
+from consensus.time_units import HOUR_MS
 from netsim.__main__ import BROKE, main
 from netsim.consensus.scenarios import stage as agreement_stage
 from netsim.engine.checks import judge
@@ -18,7 +19,6 @@ from netsim.replicas.census import Census, quantiles
 from netsim.replicas.durability import DurabilityStage, stage
 from netsim.results.run import Run
 from netsim.scenarios import MINUTE, named, recipe
-from node.overlay.replicas.custody import HOUR_MS
 
 pytestmark = pytest.mark.component
 

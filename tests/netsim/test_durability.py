@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from consensus.ids import Digest, Millis
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS
+from consensus.time_units import HOUR_MS, YEAR_MS
 from netsim.__main__ import BROKE, main
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
@@ -21,7 +22,6 @@ from netsim.replicas.adversaries import SERVED, SHOWN, THROWN, TURN_MS, Fickle, 
 from netsim.replicas.census import Census, poisson_bounds
 from netsim.replicas.durability import InvalidOptionsError, stage
 from netsim.replicas.holder import Disk, corrupt, replica
-from netsim.replicas.loss import YEAR_MS
 from netsim.replicas.loss_estimate import loss_numbers
 from netsim.replicas.population import MONTH_MS, PLACING_MS, exponential, lifetime_ms
 from netsim.scenarios import keys_of, named, recipe
@@ -29,7 +29,6 @@ from node.exits import USAGE
 from node.overlay.machine import Rejected
 from node.overlay.replica_protocol.host_messages import Repaired, ReplicaDamaged
 from node.overlay.replicas import challenges
-from node.overlay.replicas.custody import HOUR_MS
 from tests.netsim.durability_stages import build_stage, simulate
 
 DAY_MS = 24 * HOUR_MS

@@ -7,8 +7,9 @@ from statistics import median
 
 import pytest
 
+from consensus.time_units import MINUTE_MS
 from netsim.__main__ import main
-from netsim.catalogue import MINUTE, SCENARIOS
+from netsim.catalogue import SCENARIOS
 from netsim.engine import replay
 from netsim.engine.checks import Broken, judge
 from netsim.engine.fault_types import Crash, Gone, Hours
@@ -21,7 +22,7 @@ from netsim.scenarios import describe_plan, named, recipe
 
 pytestmark = pytest.mark.component
 
-HOUR = 60 * MINUTE
+HOUR = 60 * MINUTE_MS
 HOURLY = {"slot_s": "900", "hour_slots": "4", "report_slots": "8"}
 MANUAL = (Path(__file__).parents[2] / "docs/reference/simulator.md").read_text()
 
@@ -34,7 +35,7 @@ def staged(name: str, nodes: int, minutes: int, options: dict[str, str], *faults
 def running_at(made, node: int, minutes: list[float]) -> list[bool]:
     seen = []
     for minute in minutes:
-        made.world.run(EPOCH + int(minute * MINUTE))
+        made.world.run(EPOCH + int(minute * MINUTE_MS))
         seen.append(made.world.nodes[node].up)
     return seen
 
@@ -70,7 +71,7 @@ def test_other_faults_start_no_node_at_night_and_the_morning_ends_none_of_them()
 
 def test_newcomer_waits_for_its_arrival_and_its_hours() -> None:
     _, made = staged("club-grows", 4, 120, {}, Hours("00:05-00:10, 00:55-23:00", (3,)))
-    arrival = (made.measures.society.arrivals[made.world.nodes[3].id] - EPOCH) / MINUTE
+    arrival = (made.measures.society.arrivals[made.world.nodes[3].id] - EPOCH) / MINUTE_MS
     assert 10 < arrival < 54
     assert running_at(made, 3, [7, arrival + 0.5, 56]) == [False, False, True]
 

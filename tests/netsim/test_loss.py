@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from consensus.time_units import DAY_MS, YEAR_MS
 from netsim.__main__ import main
 from netsim.catalogue import named
 from netsim.replicas.census import poisson_bounds
 from netsim.replicas.durability_report import summarize
-from netsim.replicas.loss import ACCURACY, YEAR_MS, Cheating, Hazard, LossModel, yearly_loss, yearly_rate
+from netsim.replicas.loss import ACCURACY, Cheating, Hazard, LossModel, yearly_loss, yearly_rate
 from netsim.replicas.loss_estimate import loss_numbers, weigh_loss
-from netsim.replicas.population import DAY_MS
 from node.network_spec.storage_terms import DEFAULT_STORAGE
 from tests.netsim.durability_stages import build_stage, simulate
 

@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.params import LeaderRule
+from consensus.time_units import DAY_MS, YEAR_MS
 from netsim import whatif
 from netsim.__main__ import main
 from netsim.blocks import BLOCK_BYTES
@@ -23,9 +24,8 @@ from netsim.forecast.description import load as load_description
 from netsim.forecast.estimates import lost_by_formula
 from netsim.forecast.groups import read
 from netsim.forecast.parts import WHOLE, Part, deviations, parts
-from netsim.replicas.loss import YEAR_MS
 from netsim.replicas.loss_estimate import REPAIRS_NEEDED
-from netsim.replicas.population import DAY_MS, lifetime_ms
+from netsim.replicas.population import lifetime_ms
 from netsim.results.significance import estimate
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from netsim.whatif import example

@@ -9,11 +9,12 @@ import trio
 
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
+from consensus.time_units import DAY_MS
 from node.commands.desktop import connect
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.home.data_directory import Home
 from node.sharing.guest.connect import redeem_grant
-from node.sharing.reconnecting.agreements import DAY_MS, Agreements, GuestAgreement, SignedAgreement
+from node.sharing.reconnecting.agreements import Agreements, GuestAgreement, SignedAgreement
 from node.wallet.reconnect_phrase import pair
 from pipeline.clock import wall_ms
 from pipeline.proofs.manifest import Role

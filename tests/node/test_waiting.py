@@ -10,8 +10,9 @@ import pytest
 from consensus.ids import Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
+from consensus.time_units import DAY_MS, HOUR_MS
 from node.alerts.passed_files import REVISION, UPGRADE, note_passed
-from node.alerts.rules import DAY_MS, HOUR_MS, evaluate_rules
+from node.alerts.rules import evaluate_rules
 from node.chain.voting.governance import ProposalState
 from node.cli import parser
 from node.ethereum.secp256k1 import address_of

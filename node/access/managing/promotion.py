@@ -6,6 +6,7 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId
+from consensus.time_units import DAY_S
 from node.access.calls import apply_changes
 from node.access.desktops.login_desktop import find_login
 from node.access.devices import DesktopChoice, DeviceDesktop, load_record
@@ -17,7 +18,7 @@ from node.sharing.host.calls import DeviceOffer
 from node.sharing.managing.running_share import RunningShare
 from pipeline.proofs.rights import known_rights
 
-PROMOTION_MAX_S: Final = 86_400
+PROMOTION_MAX_S: Final = DAY_S
 
 
 async def promote_guest(home: Home, share: RunningShare, name: str, lasts_s: float) -> AddedDevice:

@@ -25,8 +25,8 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.ids import Digest
+from consensus.time_units import DAY_MINUTES, DAY_MS, DAY_S, MINUTE_MS
 from node.backup.checks.results import RESULT_FILE, CheckRecord, CheckScope, load_check
-from node.backup.last_run import DAY_MS
 from node.backup.storage.digests import DigestTable
 from node.backup.storage.listing import digest_of
 from node.backup.storage.workers import ProgressCallback, as_finished
@@ -41,10 +41,8 @@ SAMPLE_BYTES: Final = 256_000_000
 WIDENING: Final = 10
 RUN_S: Final = 300.0
 """How long a daily check reads before it saves its progress and lets a backup run."""
-CACHED_S: Final = 2 * 86_400
+CACHED_S: Final = 2 * DAY_S
 _FILE_TIME_SLACK_S: Final = 2
-_MINUTE_MS: Final = 60_000
-_DAY: Final = DAY_MS // _MINUTE_MS
 _EVERYTHING: Final = 1 << 62
 _TIMES_FILE: Final = "read-times"
 
@@ -108,12 +106,12 @@ class ReadBack:
         self.is_failure_explored = previous["outcome"] == "failed"
         self._times = READ_TIMES.read(folder / _TIMES_FILE) or DigestTable()
         self._began_ms = wall_ms()
-        now = self._began_ms // _MINUTE_MS
+        now = self._began_ms // MINUTE_MS
         # Checks within one minute must still take turns. A time far ahead came from a wrong clock.
-        latest = max((at for _, at in self._times.entries() if at < now + _DAY), default=0)
+        latest = max((at for _, at in self._times.entries() if at < now + DAY_MINUTES), default=0)
         self._now = max(now, latest + 1)
         is_resumed = self._is_daily and previous["owed"] > 0
-        self._continues = is_resumed and 0 <= self._now - previous["round"] < _DAY
+        self._continues = is_resumed and 0 <= self._now - previous["round"] < DAY_MINUTES
         self._round = previous["round"] if self._continues else self._now
         self._owed = previous["owed"] if is_resumed else 0
         self._has_share = self._continues
@@ -204,7 +202,7 @@ class ReadBack:
             return max(self._budget - spent, spent)  # large records must not crowd the chunks out
         if not self._is_daily:
             return SAMPLE_BYTES
-        overdue = sum(size for at, size in sizes.items() if not at or self._now - at >= CYCLE_DAYS * _DAY)
+        overdue = sum(size for at, size in sizes.items() if not at or self._now - at >= CYCLE_DAYS * DAY_MINUTES)
         return max(overdue, sizes.total() // CYCLE_DAYS, SAMPLE_BYTES)
 
     def _select(self, chunks: Iterable[BackedUpChunk], plan: Counter[int], deadline: float) -> Iterator[BackedUpChunk]:
@@ -235,7 +233,7 @@ class ReadBack:
             "fault": fault,
             "repaired": repaired or 0,
             "chunks": self._chunks,
-            "read_on": Counter(str(at // _DAY) for _, at in self._times.entries()),
+            "read_on": Counter(str(at // DAY_MINUTES) for _, at in self._times.entries()),
         }
         if self._is_daily:
             record.update({"round": self._round, "owed": self._owed, "next_at": self._next_at(traffic, repaired)})

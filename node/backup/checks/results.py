@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypedDict
 
 from consensus.ids import Millis
-from node.backup.last_run import DAY_MS
+from consensus.time_units import DAY_MS
 from node.backup_destinations.destination import cache_folder, is_bucket
 from node.backup_destinations.outcomes import load_backup_status, load_failed_checks
 from node.backup_destinations.registry import backup_targets, connected_disks

@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from consensus.ids import SessionId
+from consensus.time_units import DAY_MS
 from node.alerts import Alert, AlertCause, queue_alert
 from node.alerts.findings import Finding
-from node.backup.last_run import DAY_MS
 from node.backup_destinations.destination import DESTINATION_NOTE, cache_folder
 from node.backup_destinations.registry import load_receipts, possible_copies
 from node.home.data_directory import Home

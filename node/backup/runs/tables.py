@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from blake3 import blake3
 
 from consensus.ids import Millis
-from node.backup.last_run import DAY_MS
+from consensus.time_units import DAY_MS
 from node.backup.runs.pieces import PieceUploader
 from node.backup.runs.surveys import SurveyCache
 from node.backup.storage.contents import PieceWriter

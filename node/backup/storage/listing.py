@@ -13,7 +13,7 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.ids import Millis
-from node.backup.last_run import DAY_MS
+from consensus.time_units import DAY_MS
 from node.backup.storage.digests import DigestTable
 from node.backup.storage.workers import as_finished
 from node.backup_destinations.cache import DestinationCache

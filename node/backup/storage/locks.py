@@ -23,6 +23,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
+from consensus.time_units import MINUTE_MS
 from node.backup_destinations.cache import DestinationCache, directory_id
 from node.backup_destinations.marker import DestinationKey
 from node.backup_destinations.repository import ObjectChangedError
@@ -162,7 +163,7 @@ class DestinationLocks:
             elif lock.is_write:
                 raise LockedError(
                     f"{self._store.title} is locked by {described}: wait for that backup to end. If it is not running, "
-                    f"the lock expires after {STALE_MS // 60_000} minutes; "
+                    f"the lock expires after {STALE_MS // MINUTE_MS} minutes; "
                     "`lucid-node backup unlock --all` removes it now"
                 )
 

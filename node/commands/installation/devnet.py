@@ -10,6 +10,7 @@ from typing import Final
 import trio
 
 from consensus.replicas.placement import REPLICAS
+from consensus.time_units import MINUTE_MS
 from node.commands.options import CommandParser, not_logged
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
 from node.home.data_directory import Home
@@ -98,12 +99,12 @@ async def _measure(args: argparse.Namespace, folder: Path, console: Console) -> 
         if args.faults:
             plan = await trial.read_plan(args.faults, args.network, args.nodes, args.minutes)
         else:
-            plan = trial.TrialPlan(NODES if args.nodes is None else args.nodes, 60_000 * args.minutes)
+            plan = trial.TrialPlan(NODES if args.nodes is None else args.nodes, MINUTE_MS * args.minutes)
         if like is not None:
             trial.check_duration(plan, params_of(like.genesis))
         console.warn(*plan.warnings)
         console.say(
-            f"Running {plan.nodes} nodes over {args.transport} for {plan.duration_ms // 60_000} min in {folder} …"
+            f"Running {plan.nodes} nodes over {args.transport} for {plan.duration_ms // MINUTE_MS} min in {folder} …"
         )
         carrier = Carrier[args.transport.upper()]
         async with devnet(

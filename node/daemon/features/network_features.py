@@ -9,6 +9,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
+from consensus.time_units import HOUR_S
 from node.control.server import Request
 from node.daemon.context import DaemonContext
 from node.daemon.onion_api import OnionRotator
@@ -57,7 +58,7 @@ from pipeline.proofs.manifest import Signed
 
 CONTACTS_INTERVAL_MS: Final = 5_000
 FILE_CHECK_DELAY_S: Final = 120
-FILE_CHECK_INTERVAL_S: Final = 6 * 3600
+FILE_CHECK_INTERVAL_S: Final = 6 * HOUR_S
 _PEERS_ASKED: Final = 8
 _COMPARISON_ERRORS: Final = (trio.TooSlowError, PeerUnreachableError, PeerRejectedError, MalformedError, CommandError)
 

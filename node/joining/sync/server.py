@@ -16,6 +16,7 @@ from consensus.history.lineage import last_final
 from consensus.history.snapshot import LAST, PROOF, SNAPSHOT_EPOCHS
 from consensus.history.trusted_block import TrustedBlock
 from consensus.records import pack, unpack
+from consensus.time_units import DAY_S
 from node.chain.execution.worker_protocol import Verbs
 from node.chain.follower import Chain
 from node.files.failures import FailureStreak
@@ -44,7 +45,7 @@ SLICE_BYTES: Final = 16 << 10
 REQUEST_BYTES: Final = 256
 PREPARING_S: Final = 60
 """How long a request waits for the checkpoint file to be written."""
-UNUSED_S: Final = 86_400
+UNUSED_S: Final = DAY_S
 """The file is deleted after this long without a request."""
 
 

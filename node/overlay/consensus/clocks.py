@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from consensus.blocks.state import State
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
+from consensus.time_units import DAY_MS
 from node.overlay.consensus.agreement import Agreement
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Persist, Rejected, Send, SetTimer, TimerKey
@@ -38,7 +39,7 @@ RTT_MS_MAX: Final = 4_000
 KEPT_ROUNDS: Final = 3
 """The number of rounds for which a connected member's last response counts."""
 OFFSET_MS_MAX: Final = 5_000
-UNCONFIRMED_LEAD_MS: Final = 86_400_000
+UNCONFIRMED_LEAD_MS: Final = DAY_MS
 """How far a clock that no member has confirmed may be ahead of the newest block."""
 LEAP_SLOTS: Final = 30
 """A clock that is further ahead of the newest block has leapt: the node was off, or the clock is wrong."""

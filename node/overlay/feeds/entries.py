@@ -29,6 +29,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import KeyPair, domain
+from consensus.time_units import DAY_MS
 
 DOMAIN: Final = "entry"
 """The domain in which entries are signed and hashed."""
@@ -45,7 +46,7 @@ WINDOW: Final = 512
 PARTS_MAX: Final = 256
 """The maximum entries per body, which gives 1 MiB."""
 
-LIFETIME: Final = 400 * 86_400_000
+LIFETIME: Final = 400 * DAY_MS
 """The maximum lifetime of an entry, in ms. It is not configurable, because nodes that differ would not converge."""
 
 ENTRY_BYTES_MAX: Final = BODY_MAX + 512

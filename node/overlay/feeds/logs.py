@@ -23,6 +23,7 @@ from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.reasons import Acceptance
 from consensus.signing import KeyPair, domain
+from consensus.time_units import DAY_MS, HOUR_MS
 from node.overlay import machine
 from node.overlay.feeds.entries import (
     DOMAIN,
@@ -45,7 +46,6 @@ from node.overlay.feeds.stored_log_set import StoredLogSet
 from node.overlay.rows import RowAccess, RowKey, walk
 
 TABLE: Final = "logs"
-DAY: Final = 86_400_000
 SWEEP: machine.TimerKey = ("logs", "sweep")
 
 INDEX_SHARE: Final = 20
@@ -66,9 +66,9 @@ class LogsLimits:
     """New nodes beyond this number are not listed."""
     index_bytes: int = 128 << 20
     """Disk space always allowed for other owners' indexes. Beyond it they may use 1/INDEX_SHARE of the free space."""
-    sweep_ms: int = 3_600_000
+    sweep_ms: int = HOUR_MS
     """Expired entries are deleted at multiples of this. It must be the same on all nodes."""
-    slack_ms: int = DAY
+    slack_ms: int = DAY_MS
     """How far an author's clock may be ahead of ours before its expiry is considered beyond LIFETIME."""
     declined: int = 1024
     """How many entries from unadmitted authors are remembered, so that they are not resent in every exchange."""

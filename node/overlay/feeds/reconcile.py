@@ -34,6 +34,7 @@ from consensus.backoff import doubled
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.reasons import Acceptance
+from consensus.time_units import MINUTE_MS
 from node.overlay.feeds.entries import MARK, LogItem, find
 from node.overlay.feeds.logs import EntryCheck, Learned, Logs, Out
 from node.overlay.feeds.ranges import (
@@ -73,7 +74,6 @@ if TYPE_CHECKING:
 
 ROUND: TimerKey = ("reconcile", "round")
 EQUAL: Final = write_frame(RangeDifferences(()))
-_MINUTE: Final = 60_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -421,7 +421,7 @@ class Reconciler:
     # Responder
 
     def _answer(self, now: Millis, peer: NodeId, partner: _Partner, frame: bytes, exchange: int) -> list[Out]:
-        minute = now // _MINUTE
+        minute = now // MINUTE_MS
         requests, size = (partner.requests, partner.bytes) if minute == partner.minute else (0, 0)
         if requests >= self._limits.requests:
             raise MalformedError(f"a peer sent more than {self._limits.requests} log sync requests in a minute")

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from consensus.ids import Millis
+from consensus.time_units import HOUR_MS
 from node.overlay.kademlia.queries import Provide, PutValue
 from node.overlay.machine import Action, Persist
 
@@ -20,15 +21,13 @@ TABLE: Final = "dht"
 VALUE: Final = "value"
 PROVIDED: Final = "provided"
 
-_HOUR_MS: Final = 3_600_000
-
 
 @dataclass(frozen=True, slots=True)
 class PublishLimits:
     """Limits and intervals for publishing. Values take at most 1,024 × 16 KiB, or 16 MiB."""
 
     entries: int = 1_024  # of each kind
-    republish_ms: int = 6 * _HOUR_MS  # a quarter of a provider record's lifetime, since nodes go offline for hours
+    republish_ms: int = 6 * HOUR_MS  # a quarter of a provider record's lifetime, since nodes go offline for hours
     start_ms: int = 600_000  # everything is republished within this time after startup
 
 

@@ -12,10 +12,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.records import Most, pack, unpack
 from consensus.signing import KeyPair
+from consensus.time_units import HOUR_MS
 from node.overlay.kademlia.queries import GetValue, PutValue, ValueFound
 from node.overlay.kademlia.values import NamedValue, SignedValue, key_of, write
 
-LIFE_MS: Final = 3_600_000
+LIFE_MS: Final = HOUR_MS
 REPUBLISH_CHECK_MS: Final = 15_000
 """How often a host checks whether it must republish."""
 LOOKUP_INTERVAL_MS: Final = 30_000

@@ -24,6 +24,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.ids import Millis, NodeId
+from consensus.time_units import HOUR_MS
 from node.overlay.wire import peer_id
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ class RoutingLimits:
     silent: int = 1_024  # unresponsive peers remembered: those that send requests but serve none …
     silent_ms: int = 600_000  # … are not pinged again for this long
     # A bucket is refreshed after this long without a lookup. Not hourly, because each refresh takes 25 circuits.
-    stale_ms: int = 4 * 3_600_000
+    stale_ms: int = 4 * HOUR_MS
     # The farthest buckets, refreshed individually, cover 20 × 2¹⁰ nodes. The self-lookup covers the rest.
     refreshed: int = 10
 

@@ -18,8 +18,7 @@ from enum import Enum
 from typing import NamedTuple, Protocol
 
 from consensus.ids import Millis, NodeId
-
-_HOUR_MS = 3_600_000
+from consensus.time_units import HOUR_MS
 
 
 class Freshness(NamedTuple):
@@ -43,11 +42,11 @@ class StoredLimits:
     values: int = 2_048
     values_per_peer: int = 128  # new keys per peer; one that republishes for others spreads them over its neighbours
     value_bytes: int = 16_384
-    value_ms: int = 48 * _HOUR_MS  # as in libp2p
+    value_ms: int = 48 * HOUR_MS  # as in libp2p
     provisions: int = 8_192  # pairs of key and provider
     provisions_per_key: int = 20
     provisions_per_peer: int = 256
-    provision_ms: int = 24 * _HOUR_MS  # libp2p specs, "Content routing"
+    provision_ms: int = 24 * HOUR_MS  # libp2p specs, "Content routing"
     addresses: int = 4  # addresses kept per provider
 
 

@@ -30,6 +30,7 @@ from dataclasses import dataclass
 from functools import cache
 
 from consensus.ids import Millis, NodeId
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from node.overlay.wire import SEQNO_BYTES
 
 _COUNTER_MAX = 1e3  # its square is far beyond every threshold
@@ -54,7 +55,7 @@ class ScoreLimits:
     graylist: float = -80.0  # below this, its frames are ignored and it is disconnected (peer, blocklist)
     accept_exchange: float = 0.0  # minimum score for accepting its peer exchange
     opportunistic: float = 1.0  # a mesh that scores below this triggers opportunistic grafting
-    retain_ms: int = 6 * 3_600_000  # penalties are kept this long after a disconnect, as in Lotus; they decay sooner
+    retain_ms: int = 6 * HOUR_MS  # penalties are kept this long after a disconnect, as in Lotus; they decay sooner
     retained_max: int = 4096
 
 
@@ -116,7 +117,7 @@ class Scores:
         self._decay(now, peer, stats)
         score = min(stats.first, limits.first_cap)
         if stats.meshes:
-            score += limits.mesh_weight * min((now - stats.since) / 60_000, limits.mesh_cap)
+            score += limits.mesh_weight * min((now - stats.since) / MINUTE_MS, limits.mesh_cap)
         if stats.invalid:
             score -= limits.invalid_weight * stats.invalid * stats.invalid
         if stats.offences > limits.tolerated:

@@ -11,6 +11,7 @@ from typing import NamedTuple, Protocol
 
 from consensus.ids import NodeId
 from consensus.reasons import Acceptance
+from consensus.time_units import HOUR_MS
 
 
 class Validate(Protocol):
@@ -96,7 +97,7 @@ class GossipLimits:
     fanout_ms: int = 60_000
     prune_backoff_ms: int = 60_000
     unsubscribe_backoff_ms: int = 10_000
-    backoff_ms_max: int = 3_600_000  # caps the backoff that a peer may request, which could be 2⁶⁴ s
+    backoff_ms_max: int = HOUR_MS  # caps the backoff that a peer may request, which could be 2⁶⁴ s
     graft_flood_ms: int = 10_000  # a GRAFT this soon after a PRUNE counts twice
     opportunistic_ms: int = 60_000
     opportunistic_peers: int = 2

@@ -2,11 +2,9 @@
 
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Final
 
 from consensus.replicas.terms import ORIGINAL_TERMS, StorageTerms
-
-HOUR_MS: Final = 3_600_000
+from consensus.time_units import HOUR_MS, MINUTE_MS
 
 
 class Shedding(IntEnum):
@@ -42,7 +40,7 @@ class ReplicateLimits:
     """The minimum missed challenges before replacement, so that one lost response is harmless."""
     answer_ms: int = 120_000
     """The deadline for responding to a challenge. It allows a dial of 45 s, and `asked_bytes` at 50 kB/s."""
-    jitter_ms: int = 20 * 60_000
+    jitter_ms: int = 20 * MINUTE_MS
     """The maximum random delay of a round after the epoch's start, so that nodes do not all send at once."""
     accept_ms: int = 90_000
     """The timeout for a reply to an offer. A first contact over Tor takes up to 45 s."""
@@ -60,7 +58,7 @@ class ReplicateLimits:
     """The most unwatched custodies renewed and checked per epoch, unless a full pass would then outlast an era."""
     retry_ms: int = 5_000
     """The retry delay for a placement that may succeed soon. It doubles up to one epoch."""
-    space_retry_ms: int = 4 * 60_000
+    space_retry_ms: int = 4 * MINUTE_MS
     """The interval at which a member that had no space is asked again."""
     incoming_max: int = 16
     """Concurrent incoming transfers."""

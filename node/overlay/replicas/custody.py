@@ -16,7 +16,6 @@ from consensus.replicas.terms import COPIES_MAX
 from consensus.signing import digest
 from node.overlay.machine import Persist, Verify
 from node.overlay.replica_protocol.host_messages import Place
-from node.overlay.replica_protocol.limits import HOUR_MS as HOUR_MS  # noqa: PLC0414 - released under this module
 from node.overlay.replica_protocol.limits import ReplicateLimits as ReplicateLimits  # noqa: PLC0414
 from node.overlay.replica_protocol.replica_frames import SignedReceipt
 

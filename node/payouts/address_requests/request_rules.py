@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from consensus.ids import Address, Millis
 from consensus.rewards.revenue import FEE_SHARE
+from consensus.time_units import DAY_MS
 from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
 from node.payouts.address_requests.requests import RequestBook
@@ -19,7 +20,7 @@ from node.text.amounts import format_amount
 from node.tron.addresses import format_address
 from node.tron.reader import TronSimulator
 
-RECHECK_MS: Final = 86_400_000
+RECHECK_MS: Final = DAY_MS
 """How long an address that passed the check on TRON is not checked again. The web UI reviews a batch at every visit."""
 
 

@@ -20,6 +20,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis, Network
 from consensus.records import pack
 from consensus.signing import digest
+from consensus.time_units import HOUR_MS
 from node.exits import CheckFailedError, explain_os_errors
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home
@@ -40,7 +41,7 @@ from pipeline import durable
 
 BATCHES_MAX: Final = 16
 """The most batches that the inbox stores. A batch stays for at most a day."""
-AHEAD_MS: Final = 3_600_000
+AHEAD_MS: Final = HOUR_MS
 """The tolerated clock skew. A batch from further in the future would count as the newest for days."""
 PAID: Final = ".paid"
 """The suffix of an empty file beside a batch whose payments TRON has shown as made."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consensus.ids import Address, Digest
+from consensus.time_units import DAY_S
 from node.accounts.account_names import member_names
 from node.control.client import ask
 from node.exits import CheckFailedError, CommandError
@@ -86,7 +87,7 @@ def attest_batch(
             )
         plain = [kyc_hash(file.network, account, reference) for account, reference in decision.approved.items()]
         hashes = dict(zip(decision.approved, _concealed(home, plain, choice.passphrase_file), strict=True))
-        return attest_payments(file, payouts, hashes, key, int(time.time()) + days * 86_400)
+        return attest_payments(file, payouts, hashes, key, int(time.time()) + days * DAY_S)
 
 
 def reference_hashes(home: Home, account: Address, reference: str, passphrase_file: str | None) -> ReferenceHashes:

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, Protocol
 
 from consensus.ids import Address, Millis, Network
 from consensus.rewards.revenue import USDT
+from consensus.time_units import HOUR_MS
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.address_requests.request_rules import HeldPayment, RequestRules
@@ -33,7 +34,7 @@ from node.tron.addresses import format_address
 from node.tron.transactions import EXPIRES_MS_MAX
 from node.tron.worker_client import Tron
 
-LASTS_MS: Final = 23 * 3_600_000
+LASTS_MS: Final = 23 * HOUR_MS
 """How long a payout batch is valid. Signers may be in different time zones; TRON allows at most 24 hours."""
 FEE_MAX: Final = 10 * USDT
 """The highest fee that is deducted from a payment. If TRON charges more, the treasury bears the rest."""

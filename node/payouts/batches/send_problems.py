@@ -5,12 +5,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from consensus.time_units import DAY_S
 from node.files.failures import activity_for, reporting_failure
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 
 SUFFIX: Final = ".problem"
-SHOWN_S: Final = 86_400
+SHOWN_S: Final = DAY_S
 """How long a problem is shown. By then its batch has expired, and another node may have paid the period."""
 SEND_PROBLEM: Final = StateFile(
     f"payrolls/*{SUFFIX}", bytes.decode, OnDamage.IGNORE, "the reason why that period was not paid is not shown"

@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Address, Digest, Network
+from consensus.time_units import DAY_S
 from node.accounts.account_names import THIS_NODE
 from node.control.declaration import NoFields
 from node.control.server import ControlServer, Request
@@ -32,7 +33,7 @@ from node.tron.addresses import format_address
 from node.tron.worker_client import Tron
 from node.wallet.signers import VaultSigner, select_account, sign_all
 
-LASTS_S: Final = 30 * 86_400
+LASTS_S: Final = 30 * DAY_S
 """How long a KYC attestation is valid."""
 
 

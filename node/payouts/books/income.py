@@ -19,6 +19,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Address, Digest, Millis, keccak256
+from consensus.time_units import DAY_MS
 from node.exits import UnavailableError
 from node.network_spec.payout_config import Payouts
 from node.payouts.books.cashbook_page import DESTROYED, CashbookAccount, CashbookPage, CashbookTransfer
@@ -42,7 +43,7 @@ BLOCK_S: Final = 3.0
 NEVER: Final = Millis(1 << 63)
 PROBE_MS: Final = 12_000
 BLOCKS_AT_ONCE: Final = 8
-BEFORE_CREATION_MS: Final = 30 * 86_400_000
+BEFORE_CREATION_MS: Final = 30 * DAY_MS
 """How far to look for USDT that reached the treasury's address before TRON created the account."""
 CloseProgress = Callable[[str], Awaitable[None]]
 """A callback for progress messages."""

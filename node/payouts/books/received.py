@@ -11,6 +11,7 @@ import trio
 
 from consensus.ids import Address, Digest, Millis
 from consensus.records import Added, Most, Size, pack, unpack
+from consensus.time_units import DAY_MS
 from node.exits import explain_os_errors
 from node.files.state_file import OnDamage, StateFile
 from node.network_spec.payout_config import Payouts
@@ -19,7 +20,7 @@ from node.tron.routers import PayoutReason, parse_paid_event
 from node.tron.worker_client import Tron
 from pipeline import durable
 
-STEP_MS: Final = 30 * 86_400_000
+STEP_MS: Final = 30 * DAY_MS
 """The TRON time after which progress is stored. Scanning a year takes 4,000 requests, and one is likely to fail."""
 
 

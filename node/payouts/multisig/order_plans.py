@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, cast
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Network
 from consensus.signing import digest
+from consensus.time_units import DAY_S, HOUR_S
 from node.ethereum.secp256k1 import sign_digest, signer_of_digest
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
@@ -33,7 +34,7 @@ from node.tron.worker_client import Tron
 
 PARTS_MAX: Final = 20
 """The most payments in one order. Each is sent only when the previous one is final, which takes a minute."""
-ATTESTED_S: Final = 2 * 86_400
+ATTESTED_S: Final = 2 * DAY_S
 """How long the KYC attestations of an order are valid, which is longer than the order."""
 TRANSFER: Final = "transfer(address,uint256)"
 
@@ -322,7 +323,9 @@ class OrderPlanner:
             )
         for key in sorted({compliance, pauser} - {old.compliance, old.pauser}):
             await check_key(self._tron, key, self._payouts.treasury, self._payouts.treasury)
-        summary = [f"The treasury proposes a change, which it can apply after {routers.CHANGE_DELAY_S // 3_600} hours."]
+        summary = [
+            f"The treasury proposes a change, which it can apply after {routers.CHANGE_DELAY_S // HOUR_S} hours."
+        ]
         call = self._call(self._payouts.router, routers.call(routers.PROPOSE_CHANGE, *new.words))
         return OrderPlan(request, [call], summary + describe_change(old, new))
 

@@ -7,6 +7,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Address
+from consensus.time_units import HOUR_MS
 from node.exits import CheckFailedError, CommandError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts.batches.batch import NEEDED, SIGNING
@@ -20,7 +21,7 @@ from node.tron.fees import fee_of
 from node.tron.responses import TronAccount
 from node.tron.worker_client import Tron
 
-TIME_LEFT_MS: Final = transactions.EXPIRES_MS_MAX - 3_600_000
+TIME_LEFT_MS: Final = transactions.EXPIRES_MS_MAX - HOUR_MS
 """The time for two signers to sign: an hour less than TRON's maximum, to allow for clock skew."""
 
 

@@ -5,12 +5,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, TypedDict
 
+from consensus.time_units import DAY_MS
 from node.control.schema import json_as
 from node.files.state_file import OnDamage, StateFile
 from pipeline import durable
 
 FILE: Final = "due"
-SHOWN_MS: Final = 86_400_000
+SHOWN_MS: Final = DAY_MS
 """How long a result is shown. A node that has not reached TRON for longer does not know what others have paid."""
 
 

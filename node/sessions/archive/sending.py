@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, SessionId
 from consensus.records import pack
-from node.alerts.rules import DAY_MS
+from consensus.time_units import DAY_MS
 from node.exits import CheckFailedError
 from node.network_spec.membership import former_network_file, network_in
 from node.sessions.archive.answers import ArchiveAnswers

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple, TypedDict
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from consensus.records import unpack
+from consensus.time_units import DAY_MS
 from node.alerts.findings import Finding
-from node.alerts.rules import DAY_MS
 from node.exits import CommandError
 from node.home.data_directory import Home
 from node.sessions.archive.links import ArchiveLinks, Counterpart, Round, Side

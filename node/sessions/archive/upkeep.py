@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from node.alerts.rules import HOUR_MS, MINUTE_MS
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from node.exits import CommandError
 from node.sessions.archive.links import ArchiveLinks, Side
 from node.upkeep.declaration import JobContext, TriggerInputs, UpkeepJob, UpkeepOutcome, modified

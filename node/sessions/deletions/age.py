@@ -14,13 +14,14 @@ from typing import Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.records import unpack
+from consensus.time_units import DAY_MS
 from node.sessions.deletions.queries import DELETIONS, DUE
 from node.sessions.records import HOLDS, UNKNOWN_TIME, WRITTEN, all_summary_rows, has_wrong_clock, sessions_in
 from node.store.reading import Reader
 from pipeline.proofs.manifest import Closer, Manifest, Signed
 
-NOTICE_MS: Final = 86_400_000
-_LATE_WRITE_MS: Final = 86_400_000
+NOTICE_MS: Final = DAY_MS
+_LATE_WRITE_MS: Final = DAY_MS
 """A record may be stored this long after the session's end without suggesting a wrong clock."""
 FIRST_RELEASE_MS: Final = calendar.timegm((2026, 11, 1, 0, 0, 0)) * 1000
 """No session is older than Lucid. Releases up to 0.7.0 did not notice a clock that was behind."""

@@ -25,6 +25,7 @@ import trio
 from consensus.encoding import MalformedError, decode, encode
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
+from consensus.time_units import DAY_MS
 from node.net.host import Host
 from node.overlay.feeds.entries import BODY_MAX, PARTS_MAX, LogBodies, LogName
 from node.overlay.feeds.logs import ReadLog, SnapshotDue
@@ -34,7 +35,7 @@ from node.overlay.peer import Peer
 from node.sessions.index.catalog_format import PAGE_POINTER
 
 SNAPSHOT: Final = b"\x03"
-LIFE_MS: Final = 390 * 86_400_000
+LIFE_MS: Final = 390 * DAY_MS
 """The lifetime of an entry, below the protocol's limit of 400 days."""
 COMPARED_MIN: Final = ReconcileLimits().compared
 """The number of peers to reconcile with before writing a log that has no local copy, if the network has that many."""

@@ -12,6 +12,7 @@ from typing import Annotated, ClassVar, Final
 
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
+from consensus.time_units import YEAR_MS
 from node.exits import CheckFailedError, UnavailableError
 from node.files.state_file import OnDamage, StateFile
 from node.sessions.received.secret import secret_of
@@ -23,7 +24,7 @@ from pipeline.sealing.restore import DamagedChunkError, open_chunk
 from pipeline.sealing.seal import SessionKeys
 
 FAULTS_MAX: Final = 100
-AGE_MS_MAX: Final = 365 * 86_400_000
+AGE_MS_MAX: Final = YEAR_MS
 
 
 @dataclass(frozen=True, slots=True)

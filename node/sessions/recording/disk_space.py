@@ -6,13 +6,14 @@ from typing import Final
 
 import trio
 
+from consensus.time_units import DAY_S
 from node.exits import UnavailableError
 from node.store.chunks.files import ChunkFiles
 from node.text.console import clock, size
 
 TYPICAL_RATE: Final = 100_000
 """Bytes per second for a 1080p desktop in typical use, with its audit trail. Video playback needs five times that."""
-NEAR_S: Final = 24 * 3600
+NEAR_S: Final = DAY_S
 WARNED_S: Final = (3600, 600, 120)
 """The remaining times at which the warning is repeated."""
 POLL_S: Final = 10.0

@@ -17,6 +17,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Digest
+from consensus.time_units import DAY_S
 from node.files.failures import clear_failure, report_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.objectstore.versions import may_keep_versions
@@ -34,7 +35,7 @@ POLL_S: Final = 60.0
 GB: Final = 1_000_000_000
 PAGE_SESSIONS: Final = 256
 """The number of sessions that are examined in one thread call. With fewer sessions, no position is saved."""
-RESCAN_S: Final = 86_400
+RESCAN_S: Final = DAY_S
 """How often the search restarts while local storage exceeds the limit, and deferred removals are retried."""
 RESCAN_BYTES_PER_SESSION: Final = 10_000
 """The search also restarts when the unmovable data has grown by this much per session, which bounds its cost."""

@@ -4,6 +4,7 @@ from itertools import islice
 from typing import Annotated, Final, NotRequired, TypedDict
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS
 from node.control.declaration import Hex
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.storage_terms import describe_lease, lease_ms
@@ -15,11 +16,11 @@ from node.sessions.records import RowSource
 from node.sessions.replicas.placement import STANDING, stored_replication
 from node.text.console import format_count, format_time
 
-OVERDUE_MS: Final = 7 * 86_400_000
+OVERDUE_MS: Final = 7 * DAY_MS
 """The time without a confirmed renewal after which the owner is warned, unless half the lease is shorter."""
-_CHECKING_MS: Final = 2 * 86_400_000
+_CHECKING_MS: Final = 2 * DAY_MS
 """The time after a late return in which challenges find out which replicas are gone."""
-_REPORTED_MS: Final = 30 * 86_400_000
+_REPORTED_MS: Final = 30 * DAY_MS
 """The time for which a late return is reported. `ReplicasOwed` keeps reporting the sessions that lack copies."""
 _EXAMINED: Final = 200
 """The under-replicated sessions that are read to find those without a copy."""

@@ -4,11 +4,11 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from consensus.time_units import DAY_MINUTES
 from node.sharing.policies.policy import DAYS, EVERY_DAY, quote_pattern
 from node.sharing.policies.policy_lists import PolicyValueError, split, texts
 from pipeline.proofs.policy import Hours
 
-_DAY: Final = 24 * 60
 _NOON: Final = 12 * 60
 _NAMES: Final = ("mondays", "tuesdays", "wednesdays", "thursdays", "fridays", "saturdays", "sundays")
 _GROUPS: Final = {"daily": EVERY_DAY, "everyday": EVERY_DAY, "weekday": 0b0011111, "weekend": 0b1100000}
@@ -109,11 +109,11 @@ def _day(word: str) -> int:
 def _span(token: re.Match[str], entry: str) -> _Span:
     has_half = bool(token[3] or token[6])
     starts, ends = (_minutes(*token.group(at, at + 1, at + 2), either_half=has_half) for at in (1, 4))
-    spans = [_Span(first, end) for first in starts for end in ends if first < _DAY and first != end]
+    spans = [_Span(first, end) for first in starts for end in ends if first < DAY_MINUTES and first != end]
     if not spans:
         raise PolicyValueError(f"{entry!r} is not a valid time range: a day goes from 00:00 to 24:00")
     # For "9-11pm", choose the shorter interpretation, which is contained in the longer one.
-    span = min(spans, key=lambda span: (span.end - span.first) % _DAY)
+    span = min(spans, key=lambda span: (span.end - span.first) % DAY_MINUTES)
     if not has_half and not token[4].startswith("0") and 1 <= int(token[4]) <= 12:
         is_overnight = span.end < span.first < _NOON + 60 and int(token[1]) > 0
         is_before_dawn = not token[1].startswith("0") and int(token[1]) <= 5
@@ -129,7 +129,7 @@ def _minutes(hour: str, minute: str | None, half: str | None, *, either_half: bo
     """Return the minutes since midnight that a time can mean; none if it is invalid."""
     hours = int(hour)
     minutes = int(minute or 0)
-    if minutes >= 60 or 60 * hours + minutes > _DAY or (half and not 1 <= hours <= 12):
+    if minutes >= 60 or 60 * hours + minutes > DAY_MINUTES or (half and not 1 <= hours <= 12):
         return []
     morning = 60 * (hours % 12) + minutes
     if half:

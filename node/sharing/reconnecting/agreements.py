@@ -15,6 +15,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 from consensus.ids import Digest, Millis, Network, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from consensus.signing import digest, verify
+from consensus.time_units import DAY_MS
 from node.exits import UsageError
 from node.files.file_lock import file_lock
 from node.files.state_file import OnDamage, StateFile
@@ -24,7 +25,6 @@ from pipeline.proofs.manifest import Role
 DOMAIN: Final = "agreement"
 DAYS: Final = 30
 DAYS_MAX: Final = 730
-DAY_MS: Final = 86_400_000
 JOINED_MAX: Final = 2
 """Maximum sessions that a guest can join with an agreement in any 24 hours."""
 CHECK_INTERVAL_S: Final = 0.25

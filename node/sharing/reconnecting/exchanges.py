@@ -25,6 +25,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify
+from consensus.time_units import DAY_MS
 from node.exits import CheckFailedError, UnavailableError
 from node.sharing.connections.entrance import HELLO_S
 from node.sharing.connections.guests import GuestRefusedError
@@ -38,7 +39,6 @@ from node.sharing.protocol import (
 )
 from node.sharing.reconnecting.agreements import (
     CHECK_INTERVAL_S,
-    DAY_MS,
     JOINED_MAX,
     Agreements,
     GuestAgreement,

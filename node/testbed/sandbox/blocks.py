@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address
+from consensus.time_units import DAY_MS
 from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError
 from node.files.file_lock import try_lock
@@ -32,7 +33,6 @@ from node.testbed.sandbox.ledger import (
     count_signers,
     execute,
 )
-from node.testbed.sandbox.usage import DAY_MS
 from node.testbed.sandbox.wire import HEADER, TRANSACTION, long, sha256
 
 FAUCET: Final = sha256(b"the faucet of a TRON sandbox")

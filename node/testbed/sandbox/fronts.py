@@ -11,6 +11,7 @@ from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address
+from consensus.time_units import HOUR_MS
 from node.testbed.sandbox import tvm
 from node.testbed.sandbox.blocks import Sandbox, SandboxBlock
 from node.testbed.sandbox.ledger import SandboxWorld, TransactionRefusedError
@@ -48,7 +49,7 @@ SOLID_ENDPOINTS: Final = HISTORY_QUERIES | {
 }
 """The endpoints that also exist under /walletsolidity."""
 VIEW_ENERGY: Final = 100_000_000
-_REMEMBERED_MS: Final = 3_600_000
+_REMEMBERED_MS: Final = HOUR_MS
 _EXCEPTIONS: Final = {
     "OUT_OF_ENERGY": "OutOfEnergyException",
     "OUT_OF_TIME": "OutOfTimeException",

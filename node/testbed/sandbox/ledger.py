@@ -19,10 +19,11 @@ from eth.db.atomic import AtomicDB
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, keccak256
+from consensus.time_units import DAY_MS
 from node.ethereum.secp256k1 import signer_of_digest
 from node.testbed.sandbox import tvm
 from node.testbed.sandbox.parameters import PARAMETERS
-from node.testbed.sandbox.usage import DAY_MS, Usage
+from node.testbed.sandbox.usage import Usage
 from node.testbed.sandbox.wire import PERMISSION, TYPES, long, operation, sha256, without_zeros
 from node.tron.addresses import format_address
 

@@ -9,7 +9,8 @@ Source: java-tron 4.8.0, ResourceProcessor (`increase`, `increaseV2` and `unDele
 
 from typing import Final, NamedTuple
 
-DAY_MS: Final = 86_400_000
+from consensus.time_units import DAY_MS
+
 SLOT_MS: Final = 3_000
 _DAY_SLOTS: Final = DAY_MS // SLOT_MS
 _RATE_SCALE: Final = 1_000_000

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from consensus.ids import Address, Digest, Millis
+from consensus.time_units import DAY_MS
 from node.exits import UnavailableError
 from node.tron.responses import BUSY, BlockAt, broadcast_in, quantity
 from node.tron.transactions import SignedTransaction, TrxTransfer, draft
@@ -23,7 +24,6 @@ BEHIND_S: Final = 600
 """The age at which a node's solid block shows that it is not in sync. Normally the age is about a minute."""
 HISTORY_DAYS: Final = 60
 """The last finished payout period of 30 days began at most this long ago."""
-_DAY_MS: Final = 86_400_000
 _DECIMALS: Final = bytes.fromhex("313ce567")
 """The selector of `decimals()`."""
 _NOBODY: Final = Address(bytes(20))
@@ -132,10 +132,10 @@ class NodeCheck:
         await self._node.receipts.find_transaction(name, self._solid)
 
     async def _history(self) -> None:
-        since = Millis(self._solid.time - HISTORY_DAYS * _DAY_MS)
+        since = Millis(self._solid.time - HISTORY_DAYS * DAY_MS)
         self._oldest, is_complete = await self._node.chain.oldest_since(since, self._solid)
         if not is_complete:
-            days = (self._solid.time - (await self._node.chain.block(self._oldest)).time) // _DAY_MS
+            days = (self._solid.time - (await self._node.chain.block(self._oldest)).time) // DAY_MS
             raise UnavailableError(
                 f"the TRON node {self._node.name} has the blocks of only {days} of the last {HISTORY_DAYS} days, so "
                 "it cannot report the income of a period that began earlier: keep it running, or use a full node"

@@ -13,10 +13,11 @@ from typing import Any, Final
 from blake3 import blake3
 
 from consensus.encoding import MalformedError, decode, encode
+from consensus.time_units import DAY_S
 from node.tron.responses import TronLog, log_from
 from pipeline import durable
 
-KEPT_S: Final = 7 * 86_400
+KEPT_S: Final = 7 * DAY_S
 """How long the file of an abandoned scan is kept."""
 _VERSION: Final = "lucid/tron-scan/v1"
 _CHECKSUM_BYTES: Final = 32

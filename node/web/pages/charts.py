@@ -8,6 +8,7 @@ from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Final
 
+from consensus.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from node.exits import UsageError
 from node.health.history import PERIODS, Measures, load_history
 from node.home.data_directory import Home
@@ -102,7 +103,7 @@ def _chart(name: str, window: Window) -> Chart | None:
 
 def _time_unit(ms: int) -> int:
     """Return the largest of a day, an hour, a minute and a second that fits into a duration."""
-    return next((unit for unit in (86_400_000, 3_600_000, 60_000) if ms >= unit), 1_000)
+    return next((unit for unit in (DAY_MS, HOUR_MS, MINUTE_MS) if ms >= unit), 1_000)
 
 
 def _round_up(value: int, unit: int) -> int:

@@ -22,6 +22,7 @@ from babel.numbers import get_decimal_symbol, get_group_symbol
 from babel.units import format_unit
 from markupsafe import Markup
 
+from consensus.time_units import DAY_MS, MINUTE_MS
 from node.text.ordinary_text import isolated
 
 CATALOGUES: Final = Path(__file__).parent / "locale"
@@ -105,15 +106,15 @@ class Localizer:
 
     def day(self, ms: int) -> str:
         """Format a date in the node's time zone."""
-        return _formatted(format_date, _at(ms // 60_000 * 60_000), "medium", self.locale)
+        return _formatted(format_date, _at(ms // MINUTE_MS * MINUTE_MS), "medium", self.locale)
 
     def long_day(self, ms: int) -> str:
         """Format a date with its weekday, in the node's time zone."""
-        return _formatted(format_date, _at(ms // 60_000 * 60_000), "full", self.locale)
+        return _formatted(format_date, _at(ms // MINUTE_MS * MINUTE_MS), "full", self.locale)
 
     def time_of_day(self, ms: int) -> str:
         """Format hours and minutes in the node's time zone."""
-        return _formatted(format_time, _at(ms // 60_000 * 60_000), "short", self.locale)
+        return _formatted(format_time, _at(ms // MINUTE_MS * MINUTE_MS), "short", self.locale)
 
     def list(self, items: Sequence[str]) -> str:
         """Join items as "A, B and C"."""
@@ -129,9 +130,9 @@ class Localizer:
 
     def term(self, ms: int) -> str:
         """Format a promised duration in whole years, days or minutes. It is never rounded up."""
-        days = ms // 86_400_000
+        days = ms // DAY_MS
         if not days:
-            return str(format_unit(ms // 60_000, "duration-minute", locale=self.locale))
+            return str(format_unit(ms // MINUTE_MS, "duration-minute", locale=self.locale))
         count, unit = (days, "duration-day") if days % 365 else (days // 365, "duration-year")
         return str(format_unit(count, unit, locale=self.locale))
 

@@ -8,6 +8,7 @@ from urllib.parse import quote
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from consensus.time_units import HOUR_S
 from node.sessions.calls import ADD_BOOKMARK, REMOVE_BOOKMARK, AddBookmarkArguments, RemoveBookmarkArguments
 from node.web.accounts import Scope
 from node.web.auth import Authenticated, Form, needs
@@ -37,7 +38,7 @@ def parse_position(text: str) -> int:
     if match is None:
         raise field_error("position", translatable("This is not a time. Write it as 2:03 or 1:02:03."))
     hours, minutes, seconds = (float(part or 0) for part in match.groups())
-    return round(1000 * (3600 * hours + 60 * minutes + seconds))
+    return round(1000 * (HOUR_S * hours + 60 * minutes + seconds))
 
 
 @router.post("/{session}/bookmarks", dependencies=[logs("add bookmark")])

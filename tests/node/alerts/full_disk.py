@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from consensus.ids import Millis
+from consensus.time_units import MINUTE_MS
 from node.access.managing.actions import DeviceRequest, add_device, turn_on
 from node.access.reports import AccessReports
 from node.alerts import Alert, overflow, queue_alert
 from node.alerts.channels import channels_of
 from node.alerts.delivery import AlertSender
-from node.alerts.rules import MINUTE_MS
 from node.health.monitor import check_once
 from node.home.data_directory import Home
 from node.runtime.log import EventLog

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS, HOUR_MS
 from node.alerts.anomalies import PastSession, check_aborted, check_length
-from node.alerts.rules import DAY_MS, HOUR_MS
 
 BEGAN = 1_700_000_000_000
 LONGEST_H = 16

@@ -5,8 +5,8 @@ import random
 import pytest
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS, HOUR_MS
 from node.alerts.anomalies import REFUSED, PastSession, RefusedGuests, check_aborted, check_interrupted, check_length
-from node.alerts.rules import DAY_MS, HOUR_MS
 from tests.node.alerts.months import OWNERS, alarms, sessions
 
 

@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from consensus.ids import Millis, SessionId
+from consensus.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from node.accounts import monthly_earnings
-from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS
 from node.alerts.weekly_report import NodeWeek, report
 from node.health import monitor, report_data
 from node.health.monitor import held_bytes, session_alerts

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from node.alerts import AlertState, load_alerts
 from node.alerts.findings import Finding
-from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, evaluate_rules
+from node.alerts.rules import evaluate_rules
 from node.alerts.state import load_health_state
 from node.health import monitor
 from node.health.check_system import check_disk_errors

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from consensus.ids import Millis
+from consensus.time_units import MINUTE_MS
 from node.alerts import AlertState
-from node.alerts.rules import MINUTE_MS, RULES, AlertRule, HeldAlert, evaluate_rules
+from node.alerts.rules import RULES, AlertRule, HeldAlert, evaluate_rules
 from node.alerts.state import HealthState
 from node.health.metrics import FORMER, alerting_rules, format_metrics
 from tests.node.health.daemon_status import DAEMON_STATUS

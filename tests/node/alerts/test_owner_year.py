@@ -10,10 +10,10 @@ from random import Random
 
 import pytest
 
+from consensus.time_units import DAY_MS, HOUR_MS
 from node.alerts import desktop
 from node.alerts.advice import UNKNOWN, advice_for
 from node.alerts.notifications import Notification
-from node.alerts.rules import DAY_MS, HOUR_MS
 from node.backup.upkeep import DRILL, FULL_DRILL, READ_BACK
 from node.health import check_system
 from node.home import disks

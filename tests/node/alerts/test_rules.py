@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from node.alerts import Alert, AlertCause, AlertState, Severity
-from node.alerts.rules import BLIND_MS, DAY_MS, GONE_MS, HOUR_MS, MINUTE_MS, OF_DAEMON, RULES, HeldAlert, evaluate_rules
+from node.alerts.rules import BLIND_MS, GONE_MS, OF_DAEMON, RULES, HeldAlert, evaluate_rules
 from node.alerts.state import HEALTH_STATE
 
 BEGAN = 1_790_000_000_000

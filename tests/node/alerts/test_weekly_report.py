@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from consensus.ids import Millis
+from consensus.time_units import DAY_MS, HOUR_MS
 from node.alerts import Alert, AlertState
 from node.alerts.anomalies import PastSession
-from node.alerts.rules import DAY_MS, HOUR_MS
 from node.alerts.weekly_report import NodeWeek, report
 
 UNTIL = 1_798_031_258_000

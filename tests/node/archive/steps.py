@@ -2,7 +2,7 @@
 
 import shutil
 
-from node.alerts.rules import DAY_MS
+from consensus.time_units import DAY_MS
 from node.sessions.archive import collecting, sending
 from node.sessions.archive.status import delivery_findings
 from node.sessions.recording import recovery

@@ -11,7 +11,7 @@ import pytest
 
 from consensus.ids import SessionId
 from consensus.records import pack
-from node.alerts.rules import DAY_MS
+from consensus.time_units import DAY_MS
 from node.exits import CommandError
 from node.health.check_home import check_state_files
 from node.objectstore.backends import DirectoryObjectStore

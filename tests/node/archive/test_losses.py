@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from node.alerts.rules import DAY_MS
+from consensus.time_units import DAY_MS
 from node.sessions.archive import collecting, notices, sending
 from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.recording import recovery

@@ -9,7 +9,7 @@ from unittest.mock import Mock, patch
 import pytest
 import trio
 
-from node.backup.last_run import DAY_MS
+from consensus.time_units import DAY_MS
 from node.backup.runs import create, recordings, tables
 from node.backup.storage import contents, listing
 from node.sessions.open_home import open_store

@@ -7,12 +7,12 @@ from random import Random
 
 import pytest
 
+from consensus.time_units import DAY_MS
 from node.alerts.rules import RULES
 from node.backup.checks import read_back
 from node.backup.checks.read_back import BackedUpChunk, ReadBack
 from node.backup.checks.restore_test import check_and_repair
 from node.backup.checks.results import CheckScope, check_summary, is_check_due, load_check
-from node.backup.last_run import DAY_MS
 from node.backup.options import BackupOptions
 from node.backup.source import BackupSource
 from node.backup_destinations.registry import load_receipts

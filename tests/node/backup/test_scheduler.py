@@ -6,8 +6,8 @@ import subprocess
 import pytest
 import trio
 
+from consensus.time_units import DAY_MS, MINUTE_MS
 from node.alerts import load_alerts
-from node.alerts.rules import DAY_MS, MINUTE_MS
 from node.backup.upkeep import READ_BACK
 from node.health.status import failed_work
 from node.health.upkeep_catalog import UPKEEP

@@ -10,6 +10,7 @@ import trio
 
 from consensus.history.ancestry import key_of
 from consensus.machine.signatory import IN_DOUBT, SILENCE
+from consensus.time_units import DAY_MS
 from node.alerts import load_alerts
 from node.daemon import self_repair
 from node.daemon.self_repair import NEEDED_FILES_MAX, REBUILDS_MAX, SelfRepair
@@ -23,7 +24,7 @@ from node.store import Delete, Put, inspection, redofile, salvage
 from node.store.damage_reports import DatabaseDamagedError, report_damage
 from node.store.inspection import Inspection
 from node.store.integrity import DATA
-from node.store.repair_history import DAY_MS, REPAIRS, describe_failing_disk
+from node.store.repair_history import REPAIRS, describe_failing_disk
 from node.store.rows import row_key
 from node.store.salvage import LAST, WITH_CHAIN, WITH_RECORDS, needed_files
 from node.upkeep.supervisor import TaskSupervisor

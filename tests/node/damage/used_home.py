@@ -19,6 +19,7 @@ from consensus.history.trusted_block import TrustedBlock
 from consensus.ids import NO_NETWORK
 from consensus.records import pack
 from consensus.signing import KeyPair
+from consensus.time_units import DAY_MS
 from node.access.devices import set_mark
 from node.access.managing.actions import DeviceRequest, add_device, turn_on
 from node.accounts.account_names import store_owners
@@ -48,7 +49,7 @@ from node.sessions.recording.portal_access import token_file
 from node.sessions.storage import store_location
 from node.sessions.storage.offload import ChunkOffloader, _Position
 from node.sessions.storage.tiers import offload_settings
-from node.sharing.reconnecting.agreements import DAY_MS, Agreements, GuestAgreement, SignedAgreement
+from node.sharing.reconnecting.agreements import Agreements, GuestAgreement, SignedAgreement
 from node.transport.setup import onion_keys, onion_seed
 from node.tron.addresses import format_address
 from node.updates.preferences import request_update

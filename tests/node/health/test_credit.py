@@ -9,7 +9,8 @@ import pytest
 from consensus.ids import Millis
 from consensus.members.tally import Work
 from consensus.params import DEVNET
-from node.alerts.rules import DAY_MS, HOUR_MS, evaluate_rules
+from consensus.time_units import DAY_MS, HOUR_MS
+from node.alerts.rules import evaluate_rules
 from node.commands.epochs import epoch_number
 from node.commands.money.explain import _format_epochs
 from node.daemon.chain_status import credit_breakdown

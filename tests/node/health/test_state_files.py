@@ -9,16 +9,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from consensus.time_units import HOUR_MS, MINUTE_MS, WEEK_MS
 from node.alerts import Alert, load_alerts, queue_alert
 from node.alerts.channels import AlertFile
 from node.alerts.delivery import AlertSender
-from node.alerts.rules import HOUR_MS, MINUTE_MS
 from node.cli import main
 from node.control.schema import json_as
 from node.files.failures import load_failures, reporting_failure
 from node.files.state_file import DamagedFileError, OnDamage, StateFile
 from node.health.check_home import NAMED_FILES, check_failures, check_state_files, vault
-from node.health.monitor import WEEK_MS, check_once
+from node.health.monitor import check_once
 from node.health.status import status_of
 from node.home.data_directory import Home
 from node.runtime.log import EventLog

@@ -4,16 +4,9 @@ from pathlib import Path
 from random import Random
 
 from consensus.ids import Millis, NodeId
+from consensus.time_units import HOUR_MS
 from node.libp2p.dialling import Backoff
-from node.net.contacts import (
-    CONTACTS_MAX,
-    HOUR_MS,
-    MemberContact,
-    read_contacts,
-    with_directory,
-    with_invited,
-    write_contacts,
-)
+from node.net.contacts import CONTACTS_MAX, MemberContact, read_contacts, with_directory, with_invited, write_contacts
 from node.net.limits import SwarmLimits
 
 BOB = NodeId(bytes([255]) * 32)

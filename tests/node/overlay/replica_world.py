@@ -14,6 +14,7 @@ from consensus.merkle import segment_root
 from consensus.replicas.deposits import prove_segments, replica_key
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
+from consensus.time_units import HOUR_MS
 from node.overlay.machine import Action, Finished, Noted, Persist, Rejected, Send, SetTimer
 from node.overlay.replica_protocol.host_messages import (
     Discard,
@@ -26,7 +27,7 @@ from node.overlay.replica_protocol.host_messages import (
     Serve,
 )
 from node.overlay.replica_protocol.limits import Shedding
-from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
+from node.overlay.replicas.custody import ReplicateLimits
 from node.overlay.replicas.replicate import Replicator
 
 NETWORK = Network(b"n" * 32)

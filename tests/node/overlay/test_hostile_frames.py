@@ -32,6 +32,7 @@ from consensus.params import DEVNET
 from consensus.records import pack
 from consensus.replicas.deposits import Deposit
 from consensus.signing import EraKeys, KeyPair
+from consensus.time_units import HOUR_MS
 from node.overlay import wire
 from node.overlay.consensus import agreement, clocks, witness_frames
 from node.overlay.consensus.witness_frames import (
@@ -54,7 +55,6 @@ from node.overlay.pubsub.topics import Delivered
 from node.overlay.replica_protocol import replica_frames
 from node.overlay.replica_protocol.host_messages import Fetch
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
-from node.overlay.replicas.custody import HOUR_MS
 from tests.examples import examples
 from tests.node.overlay.gossip_world import START
 from tests.node.overlay.peer_world import IDS, KEYS, REGISTRY, VERIFY, peer, seed_of

@@ -7,9 +7,10 @@ import pytest
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, NodeId
 from consensus.replicas.terms import StorageTerms
+from consensus.time_units import DAY_MS
 from netsim.engine.nodes import Node
 from netsim.replicas.holder import Strike
-from netsim.replicas.leases import DAY_MS, LISTED_DAYS, REPLICA_BYTES, LeaseNetwork, daily_limits
+from netsim.replicas.leases import LISTED_DAYS, REPLICA_BYTES, LeaseNetwork, daily_limits
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import KeepAtMost, Stored, WithdrawChunk
 from node.overlay.replicas import leases, reclaim

@@ -22,11 +22,11 @@ from consensus.replicas.placement import (
     order,
     placement_key,
 )
+from consensus.time_units import HOUR_MS
 from node.overlay.machine import Channel, Noted, Persist, Rejected, Send, SetTimer
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
 from node.overlay.replica_protocol.replica_frames import OfferAnswer, ReplicaOffer
-from node.overlay.replicas.custody import HOUR_MS
 from tests.node.overlay.replica_steps import (
     DATA,
     NOW,

@@ -14,6 +14,7 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import SEGMENT, segment_root
 from consensus.replicas.deposits import Receipt, Segment, challenge, discrepancy, prove_segments, read_receipt, signable
 from consensus.replicas.placement import MEMBERS_MAX, Registrant
+from consensus.time_units import HOUR_MS
 from node.overlay.machine import Action, Channel, Noted, Persist, Rejected, Send, SetTimer, Unreadable
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import (
@@ -42,7 +43,7 @@ from node.overlay.replica_protocol.replica_frames import (
     SegmentsAsked,
     SignedReceipt,
 )
-from node.overlay.replicas.custody import HOUR_MS, live_holders, read_incoming, read_row
+from node.overlay.replicas.custody import live_holders, read_incoming, read_row
 from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
 from node.overlay.replicas.replicate import ROUND
 from node.overlay.replicas.self_check import FIRST_REF

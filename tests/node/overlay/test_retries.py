@@ -2,6 +2,7 @@
 
 import pytest
 
+from consensus.time_units import HOUR_MS
 from node.overlay.machine import Noted, Persist
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import (
@@ -13,7 +14,7 @@ from node.overlay.replica_protocol.host_messages import (
     WithdrawChunk,
 )
 from node.overlay.replicas.allowances import SharedAllowance
-from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
+from node.overlay.replicas.custody import ReplicateLimits
 from tests.node.overlay.replica_steps import OWNER, announce, counted, custody
 from tests.node.overlay.replica_world import World, node_id
 

@@ -7,11 +7,12 @@ import pytest
 
 from consensus.encoding import MalformedError, encode
 from consensus.merkle import SEGMENT
+from consensus.time_units import HOUR_MS
 from node.overlay.expected_traffic import audit_traffic, challenge_bytes
 from node.overlay.machine import Noted
 from node.overlay.replica_protocol import replica_frames as frames
 from node.overlay.replica_protocol.host_messages import Challenged, ReadSegments, RepairStarted, ReplicaDamaged
-from node.overlay.replica_protocol.limits import HOUR_MS, ReplicateLimits, Shedding
+from node.overlay.replica_protocol.limits import ReplicateLimits, Shedding
 from node.overlay.replicas import sampling
 from node.overlay.replicas.self_check import FIRST_REF
 from tests.node.overlay.replica_steps import DATA, OWNER, custody, events, refused, settled

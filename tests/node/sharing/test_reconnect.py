@@ -16,11 +16,11 @@ from trio.testing import memory_stream_pair
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import pack
 from consensus.signing import KeyPair
+from consensus.time_units import DAY_MS
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.sharing.invitation import Invitation
 from node.sharing.protocol import SharingMessage, SharingMessageKind, SharingMessageReader
 from node.sharing.reconnecting.agreements import (
-    DAY_MS,
     DOMAIN,
     JOINED_MAX,
     Agreements,

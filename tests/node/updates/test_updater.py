@@ -20,9 +20,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis, SessionId
+from consensus.time_units import HOUR_MS
 from node.alerts import load_alerts
 from node.appliance.installed_versions import Versions
-from node.appliance.release_info import HOUR_MS, Release, RolloutStage
+from node.appliance.release_info import Release, RolloutStage
 from node.exits import CheckFailedError, UnavailableError
 from node.home.data_directory import Home
 from node.sessions.recording.journal_lock import recording_lock

@@ -8,8 +8,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
+from consensus.time_units import DAY_MS
 from node.alerts import Alert, overflow, queue_alert
-from node.alerts.rules import DAY_MS
 from node.backup.api import BackupApi
 from node.backup.checks.results import Destinations
 from node.backup.upkeep import BACKUP, ERASURE, FULL_DRILL
