@@ -30,7 +30,8 @@ class Finding:
 
     code: str
     """A stable identifier, such as "tor.missing"."""
-    mend: str
+    message: str
+    """The problem and its fix. In JSON and in the log, this has the released name `mend`."""
     stops: bool = False
     """Whether the problem prevents the node from running; otherwise it is a warning."""
     destination: str | None = None

@@ -31,7 +31,9 @@ class ServiceEndpoint(Protocol):
 async def list_leaks(_request: Request[NoFields]) -> LeakList:
     """Return the sockets of this process and its children that bypass tor."""
     findings = check_exposure.leaks(os.getpid())
-    return {"findings": [{"code": finding.code, "mend": finding.mend, "stops": finding.stops} for finding in findings]}
+    return {
+        "findings": [{"code": finding.code, "mend": finding.message, "stops": finding.stops} for finding in findings]
+    }
 
 
 async def list_sessions(progress: SessionProgress, request: Request[SessionsArguments]) -> SessionRows:

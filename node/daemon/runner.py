@@ -188,8 +188,8 @@ class _RestartLoop:
         if opened.restored or back:
             self._log.warning("store.restored", rows=sum(opened.restored.values()), sessions=len(back))
         if left:
-            mend = "the files are kept: run `lucid-node recover` for details"
-            self._log.warning("store.unknown", files=len(left), mend=mend)
+            remedy = "the files are kept: run `lucid-node recover` for details"
+            self._log.warning("store.unknown", files=len(left), mend=remedy)
 
     async def _load_network(self, opened: OpenHome) -> None:
         """Apply `network move` and `network update`."""

@@ -142,7 +142,8 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
     leaks = list(check_exposure.leaks(pid))
     if any(one.code == "leak.unknown" for one in leaks):
         with suppress(CommandError, TimeoutError):
-            return [Finding(**finding) for finding in ask(home.path, LEAKS, patience_s=PATIENCE_S)["findings"]]
+            reported = ask(home.path, LEAKS, patience_s=PATIENCE_S)["findings"]
+            return [Finding(finding["code"], finding["mend"], finding["stops"]) for finding in reported]
     return leaks
 
 

@@ -225,7 +225,7 @@ def _problems(
 def _messages(findings: list[Finding]) -> dict[str, str]:
     messages: dict[str, list[str]] = {}
     for finding in findings:
-        messages.setdefault(finding.code, []).append(finding.mend)
+        messages.setdefault(finding.code, []).append(finding.message)
     return {code: "; ".join(dict.fromkeys(texts)) for code, texts in messages.items()}
 
 

@@ -347,7 +347,7 @@ def check_protection(home: Home, backups: KnownBackups) -> tuple[ProtectionStatu
     findings += _deleted_copies(possible_copies(home.backups, backups.receipts, deleted), kept)
     findings = [*dict.fromkeys(findings)]
     warnings = {
-        code: "; ".join(finding.mend for finding in findings if finding.code == code)
+        code: "; ".join(finding.message for finding in findings if finding.code == code)
         for code in dict.fromkeys(finding.code for finding in findings)
     }
     return {"protection": totals, "lease": lease, "backup_warnings": warnings}, findings

@@ -115,9 +115,9 @@ def name_backup_work(findings: list[tuple[str, Finding]], failed_work: Mapping[s
     messages = {failed_work.get(activity_for("upkeep", job.name)) for job in JOBS if job.lane == BACKUP_LANE}
     if any(finding.code == "backup.failed" for _, finding in findings):
         repeated = failed_work.get(activity_for("upkeep", BACKUP.name))
-        findings = [(name, finding) for name, finding in findings if finding.mend != repeated]
+        findings = [(name, finding) for name, finding in findings if finding.message != repeated]
     return [
-        (name, replace(finding, code="work.backups") if finding.mend in messages else finding)
+        (name, replace(finding, code="work.backups") if finding.message in messages else finding)
         for name, finding in findings
     ]
 
@@ -224,7 +224,7 @@ def _problem(home: Home, totals: ProtectionTotals, findings: list[Finding], word
         remedy = f"{disk}{advice.sentence} {advice.remedy}"
     else:
         remedy = _way_to_a_copy(home, totals, words)
-    return NodeVerdict("problem", "uncopied", sentence, remedy, "/backups", cause.mend if cause else "")
+    return NodeVerdict("problem", "uncopied", sentence, remedy, "/backups", cause.message if cause else "")
 
 
 def _way_to_a_copy(home: Home, totals: ProtectionTotals, words: Language) -> str:
@@ -264,7 +264,7 @@ def _is_grave(finding: Finding) -> bool:
 def _reporting(finding: Finding, words: Language) -> NodeVerdict:
     advice = advice_for(finding.code)
     sentence, remedy = words.gettext(advice.sentence), words.gettext(advice.remedy)
-    return NodeVerdict("problem", finding.code, sentence, remedy, advice.page, finding.mend)
+    return NodeVerdict("problem", finding.code, sentence, remedy, advice.page, finding.message)
 
 
 def _on_recordings(home: Home, totals: ProtectionTotals, daemon: DaemonStatus | None, words: Language) -> NodeVerdict:
@@ -303,7 +303,7 @@ def _on_lag(lag: Finding, daemon: DaemonStatus, words: Language) -> NodeVerdict:
     if problem is None or "percent" not in problem:
         return _reporting(lag, words)
     sentence = words.gettext("Catching up with the network: {percent} percent done.", percent=problem["percent"])
-    return NodeVerdict("idle", lag.code, sentence, words.gettext("Keep Lucid running."), "/network", lag.mend)
+    return NodeVerdict("idle", lag.code, sentence, words.gettext("Keep Lucid running."), "/network", lag.message)
 
 
 def _on_leaving(home: Home, daemon: DaemonStatus, words: Language) -> NodeVerdict:

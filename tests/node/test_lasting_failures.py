@@ -69,7 +69,7 @@ def alerting(home):
     """Return what `doctor` says about failed work, all of which raises an alert."""
     findings = list(check_failures(home))
     assert {finding.code for finding in findings} <= {code for rule in RULES for code in rule.codes}
-    return "; ".join(finding.mend for finding in findings)
+    return "; ".join(finding.message for finding in findings)
 
 
 def unreported(source):

@@ -160,7 +160,7 @@ def parses(command):
 
 def alerts_of(item):
     assert item["command"] is None or parses(item["command"])
-    findings = {finding.code: finding.mend for finding in [finding_of(item)]}
+    findings = {finding.code: finding.message for finding in [finding_of(item)]}
     held, first = evaluate_rules({}, findings, Millis(0), Millis(1))
     return first or evaluate_rules(held, findings, Millis(DAY_MS - 1), Millis(DAY_MS))[1]
 

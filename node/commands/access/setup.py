@@ -74,7 +74,7 @@ def run_on(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not (home.config().alerts_file or home.config().alerts_webhook):
         console.say("To be notified of each visit, set alerts.webhook in config.toml.")
     problems = desktop_problems(home, record.devices)
-    warnings = [*problems.values(), *(finding.mend for finding in check_machine(home))]
+    warnings = [*problems.values(), *(finding.message for finding in check_machine(home))]
     for warning in warnings:
         console.warn(warning)
     console.result({**overview, **fields, "machine_problems": warnings})

@@ -113,7 +113,7 @@ def add_and_back_up(args: argparse.Namespace, home: Home, console: Console, stor
         console.say(f"{added.name} gets automatic backups while Lucid runs.")
         offer_login_start(home, console, args.passphrase_file)
     for finding in check_units(home):
-        console.warn(finding.mend)
+        console.warn(finding.message)
     args.to = store.title  # it may have been given by its former name
     return _back_up_to(args, home, console, store, secrets)
 

@@ -55,8 +55,8 @@ def _diagnose(args: argparse.Namespace, home: Home, console: Console) -> int:
     first_reported_by = dict[str, str]()
     for name, findings in diagnosis:
         for finding in findings:
-            first = first_reported_by.setdefault(finding.mend, name)
-            print_finding(console, name, finding, finding.mend if first == name else f'see "{first}" above')
+            first = first_reported_by.setdefault(finding.message, name)
+            print_finding(console, name, finding, finding.message if first == name else f'see "{first}" above')
         if findings:
             continue
         if name == "backup" and _has_no_backup(home):

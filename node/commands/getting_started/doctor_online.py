@@ -102,7 +102,7 @@ class _Printer(OnlineObserver):
         title, _, passed = _STEPS[ended.step]
         name = f"{title} {ended.host}".rstrip()
         for finding in ended.findings:
-            print_finding(self._console, name, finding, finding.mend)
+            print_finding(self._console, name, finding, finding.message)
         if ended.ms is None:
             self._console.say(f"  skip  {name}: not tried, because of the failure above")
         elif not ended.findings:

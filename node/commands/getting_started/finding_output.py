@@ -21,7 +21,7 @@ def finding_to_json(check: str, finding: Finding) -> dict[str, object]:
         "check": check,
         "code": released_code(finding.code),
         "stops": finding.stops,
-        "mend": finding.mend,
+        "mend": finding.message,
         "sentence": advice.sentence,
         "remedy": advice.remedy,
         "page": advice.page,

@@ -111,7 +111,7 @@ def _running_lines(home: Home, status: RunningStatus, backups: KnownBackups) -> 
     elif chain is not None and is_stalled(chain, status["hour"]):
         since = _epoch_formatter(home, status)(chain["final_hour"])
         yield f"PROBLEM    nothing has become final since {since}: `lucid-node network peers` shows who is absent"
-    yield from _labelled("upgrade", (finding.mend for finding in adoption_findings(home, status)))
+    yield from _labelled("upgrade", (finding.message for finding in adoption_findings(home, status)))
     if status.get("identity_twice"):
         yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
     yield f"network    {status['network']} ({status['mode']})"

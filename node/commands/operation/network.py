@@ -235,7 +235,7 @@ def warn_of_offer(home: Home, console: Console) -> None:
         return
     with suppress(OSError):  # the daemon reports a replica disk that cannot be read
         for finding in check_offer(home, config.replicas_gb * 10**9):
-            console.warn(f"warning: {finding.mend}")
+            console.warn(f"warning: {finding.message}")
 
 
 def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:

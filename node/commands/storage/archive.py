@@ -80,7 +80,7 @@ def _add(args: argparse.Namespace, home: Home, side: Side, console: Console) -> 
     for warning in warnings:
         console.warn(warning)
     for finding in check_units(home):  # a service may use only the directories that it was installed with
-        console.warn(finding.mend)
+        console.warn(finding.message)
     console.result({"name": link.name, "key": link.key, "location": link.location, "limit": link.limit})
     return link
 

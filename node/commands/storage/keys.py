@@ -263,7 +263,7 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
         console.say("Keep the passphrase: you need it on other machines, and on this one after a firmware update.")
         for finding in check_tpm_binding(home):
-            console.warn(finding.mend)
+            console.warn(finding.message)
     console.result({"sealed": True})
     return DONE
 

@@ -221,7 +221,7 @@ class _Check:
 
 
 def _because(cause: str, finding: Finding) -> Finding:
-    return replace(finding, mend=f"{cause}; {finding.mend}")
+    return replace(finding, message=f"{cause}; {finding.message}")
 
 
 def _socks_reply(error: BaseException | None) -> int | None:

@@ -113,7 +113,7 @@ class _Delivery:
         with_recording = [shipment.name for shipment in shipments if shipment.parcel.has_recording]
         clearing.clear(wanted, with_recording)
         # First, so that the archive hears of a stall even if the disk has no space for a recording.
-        stalls = [finding.mend for finding in workstation_findings(self._caller.home, self._link, self._now())]
+        stalls = [finding.message for finding in workstation_findings(self._caller.home, self._link, self._now())]
         drop.report(self._now(), "; ".join(stalls), [], HEARTBEAT_MS)
         ready = [shipment for shipment in shipments if not clearing.has_other_version(shipment.records)]
         self._upload(ready, damaged, progress)

@@ -19,7 +19,21 @@ EVERY_DAY: Final = 0b1111111
 _MISLEADING: Final = re.compile("[\u201c-\u201f\u202a-\u202e\u2066-\u2069]")
 """Characters that look like the end of a quotation, or reorder the text around them."""
 
-UNRESTRICTED: Final = Policy(RIGHT_NAMES, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
+UNRESTRICTED: Final = Policy(
+    rights=RIGHT_NAMES,
+    begin=(),
+    files=(),
+    no_files=(),
+    file_bytes=0,
+    guests=(),
+    hours=(),
+    clock="UTC",
+    visit_s=0,
+    covered=(),
+    applications=(),
+    ends=False,
+    zones=(),
+)
 """The default without a policy: nothing is forbidden, and nothing is allowed until the owner grants it."""
 
 

@@ -169,7 +169,9 @@ def test_advice_for_a_damaged_record_revives_no_replaced_password(owner_home, ru
 
     def advice(word):
         return [
-            finding.mend for finding in check_unattended_access(owner_home, is_offline=True) if word in finding.mend
+            finding.message
+            for finding in check_unattended_access(owner_home, is_offline=True)
+            if word in finding.message
         ]
 
     messages = [*advice("backup"), *LOST_ACCESS_RECORD.find(owner_home)]

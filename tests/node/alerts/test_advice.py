@@ -53,7 +53,7 @@ def codes_in(file_name, source):
             continue
         arguments = {keyword.arg: keyword.value for keyword in call.keywords}
         if call.func.id == "Finding":
-            arguments |= dict(zip(("code", "mend", "stops"), call.args, strict=False))
+            arguments |= dict(zip(("code", "message", "stops"), call.args, strict=False))
         if (code := arguments.get("code")) is None:
             continue
         stops = getattr(arguments.get("stops", ast.Constant(False)), "value", None)
@@ -81,7 +81,7 @@ def test_the_manual_has_the_severity_of_the_checks():
 
 
 def test_no_way_of_writing_a_code_escapes_the_search():
-    source = 'Finding("a.b" if x else "a.c", m, True); Finding(code="a.d", mend=m); replace(finding, code="a.e")'
+    source = 'Finding("a.b" if x else "a.c", m, True); Finding(code="a.d", message=m); replace(finding, code="a.e")'
     assert {*codes_in("new.py", source)} == {("a.b", True), ("a.c", True), ("a.d", False), ("a.e", False)}
     with pytest.raises(KeyError):
         [*codes_in("new.py", 'Finding(f"new.{kind}", m)')]

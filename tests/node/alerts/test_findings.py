@@ -178,7 +178,7 @@ def test_hanging_tor_and_missing_bridge_transport_are_reported(
     on_path(tor="Tor version 0.4.9.11.")
     (joined / "config.toml").write_text('[tor]\nbridges = "obfs4 192.0.2.7:443 cert=a"\n')
     (finding,) = check_network.tor(Home(joined))
-    assert (finding.code, finding.mend.endswith("apt-get install obfs4proxy")) == ("tor.bridges", True)
+    assert (finding.code, finding.message.endswith("apt-get install obfs4proxy")) == ("tor.bridges", True)
 
 
 def test_system_tor_findings(
@@ -219,9 +219,9 @@ def test_degraded_tor_is_reported_with_the_daemons_reason(home: Path, listening:
     status = {"result": {"tor": tor, "peers": ["ab" * 32], "pending": ["store.replicas_gb"]}}  # for both calls
     listening(home / "control", json.dumps(status).encode() + b"\n")
     finding, other, waiting = examination.check_daemon(Home(home))
-    assert (finding.code, "9000 s off" in finding.mend) == ("tor.degraded", True)
+    assert (finding.code, "9000 s off" in finding.message) == ("tor.degraded", True)
     assert other.code == "daemon.outdated", "this status names no release"
-    assert (waiting.code, "store.replicas_gb" in waiting.mend) == ("daemon.settings", True)
+    assert (waiting.code, "store.replicas_gb" in waiting.message) == ("daemon.settings", True)
 
 
 LEAKING = """
@@ -295,7 +295,7 @@ def test_advice_on_the_clock_replaces_no_time_service(has_chrony, home, tmp_path
     monkeypatch.setattr(check_system, "_TIME_SERVICES", [tmp_path / "bin" / "chronyd"])
     on_path(timedatectl="no", **{"chronyd": ""} if has_chrony else {})
     (finding,) = check_system.clock(Home(home))
-    assert ("install systemd-timesyncd" in finding.mend) != has_chrony
+    assert ("install systemd-timesyncd" in finding.message) != has_chrony
 
 
 def test_systemd_clock_and_service_findings(

@@ -100,7 +100,7 @@ def test_alerts_test_command_reports_each_channels_result(home: Path, tmp_path: 
 
 @pytest.mark.parametrize(("held", "expected"), [(8192, []), (8193, ["ReplicasUncredited"])])
 def test_storage_node_is_alerted_when_replicas_exceed_the_claim_limit(held, expected):
-    fixes = {one.code: one.mend for one in check_uncredited(held)}
+    fixes = {one.code: one.message for one in check_uncredited(held)}
     assert [one.alert for one in evaluate_rules({}, fixes, Millis(0), Millis(1))[1]] == expected
 
 
@@ -116,7 +116,7 @@ def test_file_system_error_count_is_reported(tmp_path: Path) -> None:
     count.write_text("3\n")
     (finding,) = check_disk_errors(tmp_path, tmp_path)
     assert finding.code == "disk.failing"
-    assert "(mmcblk0p2) has had errors, 3 so far" in finding.mend
+    assert "(mmcblk0p2) has had errors, 3 so far" in finding.message
 
 
 def test_traffic_alert_resolves_at_once_only_if_the_limit_changed(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:

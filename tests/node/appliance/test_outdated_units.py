@@ -42,7 +42,7 @@ def served(home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
 
 
 def advice(home: Home) -> str:
-    return "\n".join(f"{finding.code} {finding.mend}" for finding in boot(home))
+    return "\n".join(f"{finding.code} {finding.message}" for finding in boot(home))
 
 
 def make_outdated(file: Path) -> str:

@@ -50,13 +50,13 @@ def test_passphrase_is_bound_to_the_tpm_by_choice_or_not_stored(served):
         seal(served, HOST_KEY)
     assert service.SEALED.read_text() == unbound
     (finding,) = check_tpm_binding(served)
-    assert finding.mend.endswith(f"`sudo lucid-node service install --home {served.path}`")
+    assert finding.message.endswith(f"`sudo lucid-node service install --home {served.path}`")
     assert {"--with-key=host+tpm2", "--tpm2-pcrs=7"} <= {*seal(served, HOST_AND_TPM)}
     assert not [*check_tpm_binding(served)]
     service.SEALED.unlink()  # as unreadable as it is for the node's user
     assert not [*check_tpm_binding(served)]
     recovery.GENERATED.touch()
-    assert ["shred" in finding.mend for finding in check_tpm_binding(served)] == [True]
+    assert ["shred" in finding.message for finding in check_tpm_binding(served)] == [True]
 
 
 def test_disks_are_mounted_when_plugged_in(served, tmp_path):
@@ -64,12 +64,12 @@ def test_disks_are_mounted_when_plugged_in(served, tmp_path):
         "LABEL=My\\040disk /mnt/usb-1 ext4 nofail\nUUID=1 /mnt/other ext4 nofail\n/dev/sdc1 /mnt/hand ext4 noauto\n"
     )
     served.write_settings({"replicas_at": "/mnt/usb-1/lucid", "backup_to": "/mnt/hand/lucid"})
-    assert "plugged in again" in next(check_units(served)).mend
+    assert "plugged in again" in next(check_units(served)).message
     service.prepare_system(service.describe_service(served, "daemon", closed=True))
     (drop_in,) = tmp_path.glob("*.device.d/*")
     assert drop_in.parent.name == r"dev-disk-by\x2dlabel-My\x5cx20disk.device.d"  # as systemd-escape prints it
     assert drop_in.read_text().endswith("Wants=mnt-usb\\x2d1.mount\n")
-    assert "plugged in again" not in next(check_units(served)).mend
+    assert "plugged in again" not in next(check_units(served)).message
     service.prepare_system(None)
     assert not [*tmp_path.glob("*.device.d")]
 

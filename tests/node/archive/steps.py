@@ -26,7 +26,7 @@ def objects(drop, kind="*"):
 
 
 def findings(machine, days=0):
-    return {finding.code: finding.mend for finding in delivery_findings(machine.home, wall_ms() + days * DAY_MS)}
+    return {finding.code: finding.message for finding in delivery_findings(machine.home, wall_ms() + days * DAY_MS)}
 
 
 def expire(machine, monkeypatch):

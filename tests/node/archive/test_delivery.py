@@ -320,7 +320,7 @@ def test_damaged_files_are_named_and_cost_no_recording(ann, office, drop):
         files = [*machine.home.archive.glob("*/*"), *([network] if machine is office else [])]
         for file in files:
             file.write_text('{"limit": "much"')
-        named = " ".join(finding.mend for finding in check_state_files(machine.home))
+        named = " ".join(finding.message for finding in check_state_files(machine.home))
         assert [file for file in files if str(file) not in named] == []
     session, data = ann.record()
     assert "is damaged" in ann("archive", "send", code=1)["rounds"][0]["problem"]

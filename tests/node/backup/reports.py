@@ -15,7 +15,7 @@ def problems(machine):
     codes = {"backup.failed", "backup.check_failed", "backup.deleted_copies", "sessions.damaged"}
     findings = [one for one in (*check_backup(machine.home), *records(machine.home)) if one.code in codes]
     status = printed(machine, "status")
-    assert all(one.mend in status for one in findings)
+    assert all(one.message in status for one in findings)
     return {one.code for one in findings}
 
 

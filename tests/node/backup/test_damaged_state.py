@@ -93,12 +93,12 @@ def test_doctor_says_what_it_leaves_to_scrub(machine):
 def test_remedy_for_the_vault_includes_the_backup(machine, damage):
     machine.record()
     damage(machine.home.vault)
-    assert "restore a backup" in next(vault_file(machine.home)).mend
+    assert "restore a backup" in next(vault_file(machine.home)).message
 
 
 def test_remedy_for_an_onion_key_includes_the_backup(machine):
     machine.home.onion.write_bytes(b"short")
-    assert "restored backup" in next(check_state_files(machine.home)).mend
+    assert "restored backup" in next(check_state_files(machine.home)).message
 
 
 @pytest.mark.parametrize(("start", "is_valid"), [("1.5", True), ("null", False)])

@@ -124,7 +124,7 @@ def test_overdue_sessions_are_counted_up_to_a_limit(machine, monkeypatch):
     for limit, start in ((4, "3 sessions are overdue"), (2, "at least 2 sessions are overdue")):
         monkeypatch.setattr("node.health.status.OVERDUE_MAX", limit)
         (finding,) = records(machine.home)
-        assert finding.mend.startswith(start)
+        assert finding.message.startswith(start)
 
 
 def test_advice_about_a_missing_chunk_needs_no_network(machine):

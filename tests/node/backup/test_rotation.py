@@ -193,7 +193,7 @@ def test_bucket_keeps_its_own_options_and_failure(cloud: Machine, server: FakeS3
 @pytest.mark.usefixtures("session")
 def test_disk_that_never_returns_is_reported_until_it_is_retired(machine, monkeypatch):
     def late():
-        return [finding.mend for finding in check_backup(machine.home) if finding.code == "backup.disk_away"]
+        return [finding.message for finding in check_backup(machine.home) if finding.code == "backup.disk_away"]
 
     real = time.time_ns
     monkeypatch.setattr("time.time_ns", lambda: real() + 31 * 86_400 * 10**9)

@@ -91,7 +91,7 @@ def test_session_deleted_elsewhere_is_explained_and_counted(machine, monkeypatch
     machine.clone("twin").run("delete", gone, "--yes")
     cause = f"({gone[:12]}) deleted on another machine"
     assert cause in machine.backup(mode).stderr
-    assert any(cause in finding.mend for finding in check_backup(machine.home))
+    assert any(cause in finding.message for finding in check_backup(machine.home))
     listed = machine.backup("list", "--keys", machine.home.vault).result["copies"]
     for counts in (*listed, machine.restore("new")[0].result):
         assert (counts["sessions"], counts["deleted"], counts["chunks"]) == (2, 1, 1)
@@ -114,7 +114,7 @@ def test_retention_notice_leaves_out_a_session_held_since(machine):
     machine.run("hold", sessions[0])
     commit(machine.home, [Put(DUE, (bytes.fromhex(session),), bytes(16)) for session in sessions])
     assert "1 session will be deleted" in printed(machine, "status")
-    assert any("will delete 1 session " in finding.mend for finding in records(machine.home))
+    assert any("will delete 1 session " in finding.message for finding in records(machine.home))
 
 
 def test_moved_destination_counts_once(machine, disk):

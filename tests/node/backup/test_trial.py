@@ -219,7 +219,7 @@ def test_newer_disk_offers_its_sessions(machine: Machine, session: str, disk: Pa
     swap(disk, "older", "newer")
     code, _, stderr = new.backup()
     assert (code, "add-sessions" in stderr, "forget" in stderr) == (1, True, False)
-    findings = {finding.code: finding.mend for finding in check_backup(new.home)}
+    findings = {finding.code: finding.message for finding in check_backup(new.home)}
     assert ("backup.late" in findings, "has 1 session that" in findings["backup.more_sessions"]) == (False, True)
     assert new.run("backup", "add-sessions", "--from", disk).result["added"] == [later]
     assert "backup.more_sessions" not in {finding.code for finding in check_backup(new.home)}

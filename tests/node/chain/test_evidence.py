@@ -224,19 +224,19 @@ def test_stored_evidence_without_its_handovers_is_reported_with_fix(anchored: An
 
 
 @pytest.mark.parametrize(
-    ("later", "mend"),
+    ("later", "remedy"),
     [
         (256, "try again in an epoch or two"),
         (6, "checkpoint load"),
     ],
 )
 def test_proof_lagging_behind_finality_is_reported_with_fix(
-    anchored: AnchoredSession, later: int, mend: str, monkeypatch: pytest.MonkeyPatch
+    anchored: AnchoredSession, later: int, remedy: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "LATER", later)
     shown = read_proof(anchored.rows[PROOF, (NEWEST,)]).finality.point.block
     rows = CopiedRows({**anchored.rows, ("heights", (shown,)): key_of(2)})
-    with pytest.raises(anchor_evidence.NotAnchoredError, match=f"proven only up to block 2: .*{mend}"):
+    with pytest.raises(anchor_evidence.NotAnchoredError, match=f"proven only up to block 2: .*{remedy}"):
         anchor_evidence.gather(SESSION, rows, anchored.executed.get, anchored.trust)
 
 

@@ -327,7 +327,7 @@ def test_own_problem_replaces_the_blame(
     view["unconfirmed"] = 1
     status: Any = {"chain": chain, "directory": 3}
     (finding,) = status_findings(status)
-    for text in (finding.mend, explain_stall(view), describe_wait(view), *describe_finality(view)):
+    for text in (finding.message, explain_stall(view), describe_wait(view), *describe_finality(view)):
         assert (words in text, "Alice" in text, "resume-voting" in text) == (True, False, False)
 
 
@@ -355,7 +355,7 @@ def test_voter_that_lost_its_source_is_named_as_stuck_until_its_operator_resumes
     club.epochs(4)
     status = finality(club, 0)
     (finding,) = finality_findings({"chain": {"finality": status}, "directory": 2})
-    for text in (finding.mend, explain_stall(status), [*describe_finality(status)][-1]):
+    for text in (finding.message, explain_stall(status), [*describe_finality(status)][-1]):
         assert all(words in text for words in ("stuck", "lost blocks", "resume-voting"))
     assert "resume-voting" not in describe_wait(status, is_isolated=True)
     assert "keep it running" in [*describe_finality(status | {"missing": []})][-1]

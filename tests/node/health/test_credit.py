@@ -139,7 +139,7 @@ class Monitor:
     def run(self, hours: int) -> list[tuple[str, str]]:
         home, sent = Home(Path("nowhere")), []
         for _ in range(hours):
-            found = {one.code: one.mend for one in credit_findings(home, self.status, self.figures, self.now)}
+            found = {one.code: one.message for one in credit_findings(home, self.status, self.figures, self.now)}
             self.held, alerts = evaluate_rules(self.held, found, Millis(self.looked), Millis(self.now))
             self.figures = track_credit(home, self.status, self.figures, self.now)
             self.looked, self.now = self.now, self.now + HOUR_MS

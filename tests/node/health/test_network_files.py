@@ -65,8 +65,8 @@ def run_remedy(message, source=""):
 
 def repair(home, file, source=""):
     (finding,) = check_state_files(home)
-    assert finding.mend.startswith(f"{file} ")
-    run_remedy(finding.mend, source)
+    assert finding.message.startswith(f"{file} ")
+    run_remedy(finding.message, source)
     assert not list(check_state_files(home))
 
 
@@ -122,7 +122,7 @@ def test_damaged_contacts_do_not_show_that_a_founder_is_alone(home):
 
 def test_doctor_decrypts_the_voting_keys(home):
     damage(home.eras / "seed", bytes(100))
-    assert any(f"{home.eras}/seed is damaged" in finding.mend for finding in vault_and_keys(None, home))
+    assert any(f"{home.eras}/seed is damaged" in finding.message for finding in vault_and_keys(None, home))
 
 
 def test_damage_does_not_lift_a_pin(home, tmp_path):

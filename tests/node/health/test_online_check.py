@@ -220,7 +220,7 @@ async def test_stopped_system_tor_gets_no_advice_about_the_network(tmp_path: Pat
     (tmp_path / "config.toml").write_text(f'[tor]\nmode = "system"\ncontrol = "{tmp_path}/control"\n')
     result = await check_online(Home(tmp_path), plan_online_check(Home(tmp_path)))
     (stopped,) = (finding for step in result.steps for finding in step.findings)
-    assert (stopped.code, "bridges" in stopped.mend) == ("online.no_tor", False)
+    assert (stopped.code, "bridges" in stopped.message) == ("online.no_tor", False)
 
 
 async def test_service_tries_no_virtual_display(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -277,8 +277,8 @@ async def test_external_tor_cannot_publish_but_is_used_for_services(tmp_path: Pa
     )
     result = await check_online(Home(tmp_path), plan_online_check(Home(tmp_path)))
     unusable, unreached = (finding for step in result.steps for finding in step.findings)
-    assert (unusable.code, "bridges" in unusable.mend) == ("online.no_tor", False)
-    assert "cannot connect to tor's SOCKS port" in unreached.mend
+    assert (unusable.code, "bridges" in unusable.message) == ("online.no_tor", False)
+    assert "cannot connect to tor's SOCKS port" in unreached.message
 
 
 async def test_damaged_trial_recording_fails(monkeypatch: pytest.MonkeyPatch) -> None:

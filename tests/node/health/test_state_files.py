@@ -79,7 +79,7 @@ def test_many_damaged_files_are_counted_and_raise_an_alert(home):
         (home.alerts / "kept" / f"{number}.json").touch()
     *named, rest = check_state_files(home)
     assert len(named) == NAMED_FILES
-    assert rest.mend.startswith("3 more files are damaged")
+    assert rest.message.startswith("3 more files are damaged")
     assert f"{home.alerts}/kept/0.json" in alerts_after_20_minutes(home)["FileDamaged"]
 
 
@@ -95,7 +95,7 @@ def test_failed_work_is_reported_everywhere_until_it_succeeds(home):
         file.write_text("1")
     message = f"cannot save the count ({file}): no such file or directory"
     assert status_of(home)["failed_work"] == {"count": message}
-    assert [finding.mend for finding in check_failures(home)] == [message]
+    assert [finding.message for finding in check_failures(home)] == [message]
     assert alerts_after_20_minutes(home)["WorkFails"] == message
     file.parent.mkdir()
     with reporting_failure(home.path, "count", "cannot save the count"):

@@ -166,7 +166,7 @@ def test_recovery_from_a_damaged_redo_log_fails_and_suggests_only_a_restore(mach
     assert machine.clone("copy").run("recover").code == 1
     text = printed(machine, "recover")
     assert "backup restore" in text
-    text += printed(machine, "scrub") + "".join(finding.mend for finding in records_and_redo_log(machine.home))
+    text += printed(machine, "scrub") + "".join(finding.message for finding in records_and_redo_log(machine.home))
     assert not [words for words in ("--unknown", "network", "restore --all") if words in text]
     if table in {"sessions", "chunks"}:
         assert machine.run("recover").code == 1

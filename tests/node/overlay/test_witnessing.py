@@ -513,7 +513,7 @@ def test_witness_that_earns_but_attests_nothing_is_named_in_an_alert(monkeypatch
         "directory": 0,
         "chain": chain_status(machines[0].participant, calendar, seen.world.now, deniers={denier}),
     }
-    findings = {finding.code: finding.mend for finding in status_findings(status)}
+    findings = {finding.code: finding.message for finding in status_findings(status)}
     assert denier.hex()[:12] in findings["witness.denying"]
     assert [alert.alert for alert in evaluate_rules({}, findings, Millis(0), Millis(1))[1]] == ["WitnessDenies"]
 

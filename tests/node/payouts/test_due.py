@@ -70,7 +70,7 @@ async def test_period_is_due_until_another_node_has_paid_all_that_it_can(tmp_pat
             """Check TRON, and return the periods and amounts in the status, and the alerts."""
             await watcher.check()
             status = await trio.to_thread.run_sync(status_of, home)
-            findings = {one.code: one.mend for one in monitor._daemon(status, {}, wall_clock(), home)}
+            findings = {one.code: one.message for one in monitor._daemon(status, {}, wall_clock(), home)}
             _, alerts = evaluate_rules({}, findings, Millis(0), Millis(1))
             return [(due["period"], due["usdt"] // USDT) for due in status["payouts_due"]], [a.alert for a in alerts]
 

@@ -126,12 +126,12 @@ def test_status_names_a_full_member_only_if_it_costs_a_copy(wanted: int) -> None
 def test_alert_names_the_refusing_member_and_the_remedy(reason: str, remedy: str) -> None:
     status = CLUB | {"owed_since": 1, "chunks_owed": 4, "refusals": {"cd" * 32: reason}}
     (finding,) = check_replicas_owed(status, Millis(2 + OWED_MS), backs_up_chunks=False)
-    assert "they were refused by cdcd" in finding.mend
-    assert remedy in finding.mend
+    assert "they were refused by cdcd" in finding.message
+    assert remedy in finding.message
     (warning,) = status_findings(status | {"replicas_owed": 4})
     assert warning.code == "replicas.refused"
-    assert "copies of your recordings are refused by cdcd" in warning.mend
-    assert remedy in warning.mend
+    assert "copies of your recordings are refused by cdcd" in warning.message
+    assert remedy in warning.message
     assert not list(status_findings(status | {"replicas_owed": 0}))
 
 
@@ -141,6 +141,6 @@ def test_alert_names_the_refusing_member_and_the_remedy(reason: str, remedy: str
 def test_stalled_repair_reaches_doctor_and_the_alerts(node, start):
     (finding,) = status_findings(CLUB | {"stalled_repairs": [{"owner": "ef" * 32, "node": node * 32}]})
     assert finding.code == "replicas.unrepaired"
-    assert finding.mend.startswith(start)
-    assert f"`lucid-node store limit {'ef' * 32} SIZE`" in finding.mend
+    assert finding.message.startswith(start)
+    assert f"`lucid-node store limit {'ef' * 32} SIZE`" in finding.message
     assert [rule.alert for rule in RULES if finding.code in rule.codes] == ["RepairsStalled"]

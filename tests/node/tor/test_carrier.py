@@ -109,7 +109,7 @@ async def test_system_tor_and_external_onion_nodes_reach_each_other(
 
 
 @pytest.mark.parametrize(
-    ("settings", "mend"),
+    ("settings", "remedy"),
     [
         (f'mode = "external"\nsocks = "/s"\nonion = "{"a" * 56}.onion:77"', "tor.onion: .* copy the address again"),
         (
@@ -123,8 +123,8 @@ async def test_system_tor_and_external_onion_nodes_reach_each_other(
         ),
     ],
 )
-async def test_invalid_tor_setting_is_reported_by_name(folder: Path, settings: str, mend: str) -> None:
+async def test_invalid_tor_setting_is_reported_by_name(folder: Path, settings: str, remedy: str) -> None:
     home = home_of(folder, "home", f"[tor]\n{settings}\n")
-    with pytest.raises(UsageError, match=mend):
+    with pytest.raises(UsageError, match=remedy):
         async with open_transport(home, home.config(), TERMS, EventLog()):
             pass

@@ -116,7 +116,7 @@ def configure(home: Home, *entries: str) -> None:
 
 async def findings(home: Home, *, is_offline: bool = False) -> dict[str, str]:
     nodes = await trio.to_thread.run_sync(lambda: list(tron_nodes(home, is_offline=is_offline)))
-    return {finding.code: finding.mend for finding in nodes}
+    return {finding.code: finding.message for finding in nodes}
 
 
 async def test_doctor_without_a_daemon_checks_only_nodes_on_this_machine(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ async def test_term_is_shown_and_a_missed_renewal_is_reported(
     backup_operator: Operator, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def warnings(code: str = "lease.overdue") -> list[str]:
-        return [finding.mend for finding in check_backup(machine.home) if finding.code == code]
+        return [finding.message for finding in check_backup(machine.home) if finding.code == code]
 
     assert "Lease:" not in await page_of(backup_operator)
     file = machine.path.with_name("club.network")

@@ -1,0 +1,1 @@
+"""What the commands that join a network share: `init`, `network join` and `network move`."""

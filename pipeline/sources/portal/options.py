@@ -1,0 +1,1 @@
+"""What a recording asks the desktop portal for."""
