@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus.params import MAINNET
-from consensus.time_units import DAY_S, MINUTE_MS
+from consensus.time_units import MINUTE_MS
 from netsim.catalogue import DECIMAL_OPTIONS, SCENARIOS, SEEDS, Scenario, UnknownScenarioError, keys_of, named
 from netsim.consensus.scenarios import least_minutes, own_faults, recovery_ms
 from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS, OF_CONSENSUS, Hours
@@ -47,7 +47,6 @@ from netsim.scenario_kinds import KINDS
 from node.exits import UsageError
 from node.files.input_files import read_input
 from node.network_spec import parameters
-from node.network_spec.storage_terms import DEFAULT_STORAGE
 from node.text.value_parsers import decode_text
 
 __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_of", "named", "recipe"]
@@ -57,8 +56,8 @@ ADVERSARIES_MAX: Final = 500
 """The maximum number of adversaries per 1,000 nodes."""
 NEW_NETWORK: Final = {
     "rules": parameters.DEFAULT_RULES,
-    "copies": DEFAULT_STORAGE.copies,
-    "lease_d": (DEFAULT_STORAGE.lease_s or 0) // DAY_S,
+    "copies": parameters.DEFAULT_COPIES,
+    "lease_d": parameters.DEFAULT_LEASE_DAYS,
 }
 """The rules and storage terms of a network that is created without options."""
 _NUMBER: Final = re.compile(r"\d+|\d{0,9}\.\d{1,6}")

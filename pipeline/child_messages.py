@@ -57,12 +57,6 @@ class ChildFailure:
     error_values: dict[str, Any] = field(default_factory=dict)
 
 
-def exit_failure(status: int, output: bytes, program: str) -> ChildFailure:
-    """Return the failure of a child that has exited with a last line of text, as after `sys.exit(REASON)`, or none."""
-    last_line = output.decode(errors="replace").strip().rpartition("\n")[2]
-    return ChildFailure(last_line or f"{program} ended with status {status}", status)
-
-
 def dump_message(message: Any, *, is_binary: bool = False) -> bytes:
     """Encode a message as a line, or as a frame."""
     content: Any = [] if isinstance(message, tuple) else {}

@@ -19,3 +19,9 @@ def enter(main: Callable[..., int | None], *arguments: object) -> NoReturn:
 
     forbid_leaks()
     sys.exit(main(*arguments))
+
+
+def exit_reason(status: int, output: bytes, program: str) -> str:
+    """Return why a child has exited: its last line of text, as after `sys.exit(REASON)`, or else its status."""
+    last_line = output.decode(errors="replace").strip().rpartition("\n")[2]
+    return last_line or f"{program} ended with status {status}"

@@ -16,6 +16,7 @@ from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+import grimp
 import pytest
 
 ROOT: Final = Path(__file__).parent.parent
@@ -547,3 +548,11 @@ def test_text_files_do_not_depend_on_the_locale() -> None:
         and "encoding" not in {keyword.arg for keyword in call.keywords}
     ]
     assert calls == []
+
+
+def test_no_two_modules_import_each_other() -> None:
+    """import-linter's contracts leave out imports for types, and cover only some packages."""
+    graph = grimp.build_graph("consensus", "pipeline", "node", "netsim", cache_dir=None)
+    imports = {(module, other) for module in graph.modules for other in graph.find_modules_directly_imported_by(module)}
+    assert len(imports) > 5_000
+    assert sorted(pair for pair in imports if pair[0] < pair[1] and pair[::-1] in imports) == []

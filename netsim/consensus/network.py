@@ -33,12 +33,12 @@ from netsim.consensus.replays import REPLAYED_MAX, CachedReplay
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import EPOCH
-from node.net.clock import JUMP_MS
 from node.overlay import machine
 from node.overlay.consensus.agreement import READ_LATER, Agreement, StubExecution, participant_rows
 from node.overlay.consensus.clocks import Clocks
 from node.overlay.consensus.witnessing import BEGUN_PER_MILLE, LAST, REPORTED_PER_MILLE, WHEN
 from node.overlay.feeds.logs import Announce, Out
+from node.overlay.machine import JUMP_MS
 
 TOPICS: Final = tuple(Topic)
 GREET_MS: Final = 60_000

@@ -50,7 +50,7 @@ class InvalidOptionsError(LucidError):
     """The options are invalid. The message names them and their valid values."""
 
 
-class Repaired(Check):
+class Mended(Check):
     """Checks that a surviving chunk has all its copies again within the repair time plus a day of its last departure.
 
     Accepting a dishonest node counts as a departure two days later, since it may pass challenges for that long. The
@@ -253,7 +253,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | Non
     checks: list[Check] = [
         TimeForward(24 * HOUR_MS),
         AllPlaced(census),
-        Repaired(everybody, bound),
+        Mended(everybody, bound),
         Target(census, options["target_ppm"]),
         NothingFalseBelieved(everybody),
         LiesTold(options),

@@ -26,8 +26,7 @@ from node.exits import UNAVAILABLE
 from node.runtime import entrypoint
 from node.runtime.startup import permanent_imports
 from node.text.console import Console
-from pipeline.child_messages import exit_failure
-from pipeline.programs import enter, python_command
+from pipeline.programs import enter, exit_reason, python_command
 
 POLL_S: Final = 0.5
 _TAIL_BYTES: Final = 4_096
@@ -87,7 +86,7 @@ def _describe_exit(status: int, errors: bytes) -> str:
         return "its process was killed, perhaps for lack of memory"
     if status < 0:
         return f"its process was ended by signal {-status}"
-    return exit_failure(status, errors, "its process").error
+    return exit_reason(status, errors, "its process")
 
 
 def _exit_with_parent() -> None:

@@ -16,9 +16,6 @@ from pipeline.clock import uptime_ms, wall_ms
 STEP_MS: Final = 1_000
 """Smaller differences count as drift and are slewed without being reported."""
 
-JUMP_MS: Final = 5_000
-"""A larger step of the wall clock calls for a new SteadyClock."""
-
 TRUSTED_MS: Final = 2_000
 """Peers do not correct a wall clock that is this close to their time. Latency can explain the difference, and nodes
 that followed each other's errors would drift away from the true time together."""

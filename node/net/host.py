@@ -24,10 +24,11 @@ import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis
-from node.net.clock import JUMP_MS, SteadyClock
+from node.net.clock import SteadyClock
 from node.net.staged_rows import StagedRows
 from node.net.swarm import Swarm
 from node.overlay.machine import (
+    JUMP_MS,
     Action,
     CancelTimer,
     Channel,

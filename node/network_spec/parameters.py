@@ -26,12 +26,15 @@ from consensus.replicas.placement import REPLICAS
 from consensus.time_units import DAY_S
 from node.exits import UsageError
 from node.network_spec.network_file import LEASE_DAYS_MIN, Mode, Timing
-from node.network_spec.storage_terms import default_storage
+from node.network_spec.storage_terms import DEFAULT_STORAGE, default_storage
 
 NEWEST_RULES: Final = RULES_4
 """The rules for a network that a person creates in the web UI or by the guide."""
 DEFAULT_RULES: Final = RULES_3
 """The version of the consensus rules for new networks and simulations unless one is named. Release 0.7.0 has it."""
+DEFAULT_COPIES: Final = DEFAULT_STORAGE.copies
+DEFAULT_LEASE_DAYS: Final = (DEFAULT_STORAGE.lease_s or 0) // DAY_S
+"""The storage terms of such a network, in the units of the options that set them."""
 
 PARAMETERS: Final[Mapping[str, str]] = {
     "slot_ms": "slot length in ms; vote_ms and rank_ms are fitted to it unless you set them",

@@ -20,9 +20,12 @@ Source: docs/internals/architecture.md.
 
 from collections.abc import Sequence
 from enum import StrEnum
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from consensus.ids import Millis, NodeId
+
+JUMP_MS: Final = 5_000
+"""A larger `ClockStepped` would take too long to slew, so the host restarts its machines with a new clock."""
 
 TimerKey: TypeAlias = tuple[str | int | bytes, ...]
 """A timer's name. Its first element identifies the component that set it."""

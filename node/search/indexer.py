@@ -37,8 +37,8 @@ from node.wallet.child_keys import receive_keys
 from node.wallet.vault import Secrets
 from pipeline.child import Child
 from pipeline.child_channel import connected_child
-from pipeline.child_messages import ScreenText, exit_failure
-from pipeline.programs import enter, python_command
+from pipeline.child_messages import ScreenText
+from pipeline.programs import enter, exit_reason, python_command
 from pipeline.proofs.manifest import first_frame_time
 from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
@@ -95,7 +95,7 @@ async def read_screen(
                 nursery.cancel_scope.cancel()
         if status:
             messages.seek(0)
-            raise ScreenReadingError(exit_failure(status, messages.read(), "the decoder").error)
+            raise ScreenReadingError(exit_reason(status, messages.read(), "the decoder"))
 
 
 async def _feed(mp4: Iterable[bytes], feed: trio.lowlevel.FdStream) -> None:

@@ -17,9 +17,10 @@ from typing import Final, NamedTuple, NewType, Self
 
 from consensus.errors import LucidError
 from consensus.time_units import DAY_MS
-from pipeline.stream import Stream
 
 GAP_REASON_MAX: Final = 200
+STREAM_NAMES: Final = ("video", "audit", "sound")
+"""The streams by their numbers. Stored sentences contain these words, whatever the code calls a stream."""
 _LONGEST: Final = 1000
 _FIELD: Final = re.compile(r"\{(\w+)\}")
 
@@ -41,7 +42,7 @@ _FIELDS: Final = {
     "days": _Field("[0-9.e+-]+", lambda ms: f"{ms / DAY_MS:g}"),
     "time": _Field("[0-9: -]+ UTC", lambda ms: time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(ms / 1000))),
     "key": _Field("[0-9a-f]{64}", "{:064x}".format),
-    "stream": _Field("|".join(stream.name.lower() for stream in Stream), lambda number: Stream(number).name.lower()),
+    "stream": _Field("|".join(STREAM_NAMES), STREAM_NAMES.__getitem__),
     "signal": _Field("|".join([*_SIGNALS.values(), "[0-9]+"]), lambda number: _SIGNALS.get(number, str(number))),
     "errno": _Field("|".join(map(re.escape, _ERRORS.values())), _ERRORS.__getitem__),
     "encoder": _Field("libx264|h264_(?:v4l2m2m|vaapi|nvenc|qsv)"),

@@ -12,8 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from pipeline.child_messages import exit_failure
-from pipeline.programs import python_command
+from pipeline.programs import exit_reason, python_command
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
 
@@ -88,6 +87,6 @@ def _reencode(mp4: bytes, start: int, end: int, *, blank: bool) -> bytes:
     command = python_command("pipeline.video.reencode", start, end, *["--blank"] * blank)
     done = subprocess.run(command, input=mp4, capture_output=True, check=False)
     if done.returncode:
-        reason = exit_failure(done.returncode, done.stderr, "the decoder").error
+        reason = exit_reason(done.returncode, done.stderr, "the decoder")
         raise MalformedVideoError(f"the frames at the start of the clip cannot be decoded ({reason})")
     return done.stdout

@@ -13,8 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from pipeline.child_messages import exit_failure, take_message
-from pipeline.programs import python_command
+from pipeline.child_messages import take_message
+from pipeline.programs import exit_reason, python_command
 from pipeline.video.clips import REORDER_MS, starts_in_gap
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.samples import Samples, read
@@ -113,7 +113,7 @@ class SharpExport:
             messages = child.stderr.read()
         last_line = bytearray().join(messages.splitlines(keepends=True)[-1:])  # libraries may have written before it
         if child.returncode or not (report := take_message(last_line, [TileReport])):
-            raise MalformedVideoError(exit_failure(child.returncode, messages, "the decoder").error)
+            raise MalformedVideoError(exit_reason(child.returncode, messages, "the decoder"))
         return report
 
     def _store(self, child: "subprocess.Popen[bytes]") -> None:

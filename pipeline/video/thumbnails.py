@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from consensus.encoding import Value, encode
-from pipeline.child_messages import exit_failure
-from pipeline.programs import python_command
+from pipeline.programs import exit_reason, python_command
 from pipeline.video.clips import H264
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import SeekableMovie
@@ -56,5 +55,5 @@ def _decode(request: bytes, width: int) -> bytes:
     except subprocess.TimeoutExpired as error:
         raise MalformedVideoError(f"decoding took more than {TIMEOUT_S} s") from error
     if done.returncode:
-        raise MalformedVideoError(exit_failure(done.returncode, done.stderr, "the decoder").error)
+        raise MalformedVideoError(exit_reason(done.returncode, done.stderr, "the decoder"))
     return done.stdout

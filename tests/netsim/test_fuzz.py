@@ -90,7 +90,7 @@ def unbounded(patch: pytest.MonkeyPatch) -> None:
     [
         (lost_message, "Directories", "overlay"),
         (double_vote, "CrookedCaught", "agree-equivocate"),
-        (unrepaired, "Repaired", "durability"),
+        (unrepaired, "Mended", "durability"),
         (unbounded, "KeptBounded", "overlay"),
     ],
 )

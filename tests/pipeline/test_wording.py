@@ -64,6 +64,10 @@ def test_error_of_the_system_is_described_by_its_number() -> None:
     assert wording_of(OSError(9999, SECRET), wording.FAILED) == wording.FAILED
 
 
+def test_every_stream_can_be_named() -> None:
+    assert dict(enumerate(wording.STREAM_NAMES)) == {stream.value: stream.name.lower() for stream in Stream}
+
+
 def test_every_encoder_can_be_named() -> None:
     for encoder in ENCODERS:
         assert is_wording(f"H.264 by {encoder.name} in fragmented MP4, 15 fps; AAC of the mic")

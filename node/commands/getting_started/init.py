@@ -3,7 +3,8 @@
 import argparse
 from typing import TYPE_CHECKING, Final
 
-from node.commands.operation.network import advise_admission, choose_quota, open_source, warn_of_offer
+from node.commands.operation.joining import advise_admission, open_source
+from node.commands.operation.network import choose_quota, warn_of_offer
 from node.commands.options import CommandParser, logged
 from node.commands.storage.keys import print_keys
 from node.commands.traffic_text import show_expected_traffic

@@ -3,7 +3,7 @@
 import argparse
 
 from node.commands.confirming import add_yes
-from node.commands.operation import network
+from node.commands.operation import joining
 from node.commands.options import CommandParser, logged
 from node.exits import DONE, NO, UsageError
 from node.home.data_directory import Home
@@ -20,7 +20,7 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     if args.standalone == (args.file is not None):
         raise UsageError("a move has one destination: give an invitation or a network file, or --standalone")
-    target = None if args.standalone else network.open_source(args.file, home, console)
+    target = None if args.standalone else joining.open_source(args.file, home, console)
     request = MoveRequest(target, args.replicas_gb, args.force, args.leave_missing)
     plan = plan_move(home, request)
     check_obstacles(plan, request)
@@ -41,7 +41,7 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"{home.path} is standalone.")
     else:
         console.say(f"{home.path} is a member of {target.terms.genesis.name}.")
-        network.advise_admission(target.terms, home, console)
+        joining.advise_admission(target.terms, home, console)
     joined = None if target is None else target.terms.network
     console.result({"network": joined, "former_network_file": former, "missing": plan.missing, "changes": plan.changes})
     return DONE
@@ -57,7 +57,7 @@ def define_move(parser: CommandParser) -> None:
         "That is not required in a network whose finality waits.",
         examples=["lucid-node network move club.network", "lucid-node network move --standalone"],
     )
-    parser.add_argument("file", metavar="LINK|FILE", nargs="?", help=network.SOURCE_HELP)
+    parser.add_argument("file", metavar="LINK|FILE", nargs="?", help=joining.SOURCE_HELP)
     parser.add_argument("--standalone", action="store_true", help="leave the network without joining another")
     parser.add_argument(
         "--replicas-gb",

@@ -17,6 +17,7 @@ from node.commands.confirming import add_yes, confirm_irreversible
 from node.commands.following import follow_revision
 from node.commands.money.payout_stages import announce_stages
 from node.commands.operation import inspection, upgrade, voters
+from node.commands.operation.joining import SOURCE_HELP, advise_admission, open_source
 from node.commands.options import CommandParser, logged, not_logged
 from node.commands.traffic_text import show_expected_traffic
 from node.exits import DONE, NO, CommandError, UsageError
@@ -24,7 +25,6 @@ from node.files.output_files import output
 from node.health.check_system import check_offer, default_offer_gb
 from node.health.status import pending_settings_notice
 from node.home.data_directory import Home
-from node.home.peer_names import ID_DIGITS
 from node.joining.enrolment import (
     FetchedNetwork,
     check_can_join,
@@ -45,13 +45,12 @@ from node.network_spec.storage_terms import StorageChoice, storage_fields
 from node.text import value_parsers
 from node.text.console import Console, shell_word
 from node.tron.addresses import format_address
-from node.wallet.passphrases import public_node_id, unlock
+from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
 
 _BOOTSTRAP_HELP: Final = (
     "addresses that new nodes contact first: /onion3/ADDRESS:PORT for this node, or NODE@MULTIADDR for another"
 )
-SOURCE_HELP: Final = "an invitation link, a file that contains one, or a network file"
 
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -154,17 +153,6 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
     return DONE
 
 
-def open_source(source: str, home: Home, console: Console) -> FetchedNetwork:
-    """Read a network file, or fetch it through an invitation. Raise UsageError or UnavailableError."""
-    from node.joining.fetch import find_network  # imported here because it loads the network stack
-
-    progress = console.progress("Fetching")
-    try:
-        return find_network(source, home, progress.show)
-    finally:
-        progress.end()
-
-
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Verify a network file and print its contents."""
     if args.file is not None:
@@ -236,23 +224,6 @@ def warn_of_offer(home: Home, console: Console) -> None:
     with suppress(OSError):  # the daemon reports a replica disk that cannot be read
         for finding in check_offer(home, config.replicas_gb * 10**9):
             console.warn(f"warning: {finding.message}")
-
-
-def advise_admission(terms: NetworkTerms, home: Home, console: Console) -> None:
-    """Print the command with which the voters admit this node, if the network's rules have one."""
-    node = public_node_id(home)
-    if terms.rules_2_era is None or node in terms.genesis.founders:
-        return
-    if home.eras.exists():  # its keys were imported or used before, so only the chain knows their role
-        console.say(
-            "While the node runs, `lucid-node network members` shows its role. Voters admit it, if needed, with:"
-        )
-    else:
-        console.say("This node is not a voter yet. Start it with `lucid-node run`, then ask the voters to run:")
-    console.say(f"  lucid-node network admit {'NODE' if node is None else node.hex()[:ID_DIGITS]}")
-    console.say("If this computer is often off, they should add --no-vote, which gives it space but no vote.")
-    if node is None:
-        console.say("NODE is the node ID, which `lucid-node keys show` prints as the identity.")
 
 
 def choose_quota(chosen: int | None, home: Home, console: Console, besides: str = "") -> int:

@@ -24,8 +24,8 @@ from node.store import Delete, Put, Store
 from node.text.console import size
 from pipeline import durable
 from pipeline.child import Child, child
-from pipeline.child_messages import ChildFailure, exit_failure
-from pipeline.programs import python_command
+from pipeline.child_messages import ChildFailure
+from pipeline.programs import exit_reason, python_command
 
 FILE_BYTES_MAX: Final = 2 << 30
 DISK_PER_BYTE: Final = 4
@@ -90,7 +90,7 @@ async def run_worker(
                 f"its process ended with status {code}, possibly for lack of memory", WorkerOutcome.FAILED
             )
         output.seek(0)
-        return exit_failure(code, output.read(), "its process") if code else output.read()
+        return ChildFailure(exit_reason(code, output.read(), "its process"), code) if code else output.read()
 
 
 async def _wait_and_report(worker: Child, progress: int, report: Report) -> int:

@@ -10,8 +10,8 @@ import trio
 
 from node.home.data_directory import Home, desktop_entries, session_bus
 from pipeline.sources.portal.libpipewire import load_library
-from pipeline.sources.portal.monitors import Connectors
-from pipeline.sources.portal.session import PortalOptions, PortalSession, open_portal
+from pipeline.sources.portal.options import Connectors, PortalOptions
+from pipeline.sources.portal.session import PortalSession, open_portal
 from pipeline.sources.wayland import list_connectors
 
 CONNECTORS_S: Final = 5.0

@@ -3,12 +3,16 @@
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import trio
 
 from consensus.ids import NodeId
-from node.sharing.connections.guest_rights import INPUT
+from node.sharing.clipboards.clipboard import Clipboard
+from node.sharing.clipboards.paste_check import PasteCheck
+from node.sharing.connections.broadcast import Broadcast
+from node.sharing.connections.guest_list import GuestList
+from node.sharing.connections.guest_rights import INPUT, Grants
 from node.sharing.connections.guests import Guest
 from node.sharing.input.events import DesktopState, InputEvent, InputRefusedError, Stamp, parse_actions
 from node.sharing.input.injector import STALL_S, InputInjector
@@ -17,9 +21,6 @@ from node.sharing.input.input_stream import FETCH, InputStream, UnnumberedStream
 from node.sharing.protocol import BadMessageError, SharingMessageKind
 from pipeline.proofs.rights import CONTROL, Right
 from pipeline.sources.x11.display import DisplayClosedError
-
-if TYPE_CHECKING:
-    from node.sharing.host.desktop import SharedDesktop
 
 POLL_S: Final = (0.002, 0.2)
 """The first and the longest interval at which waiting input is tried again."""
@@ -32,12 +33,33 @@ DISCONNECTED: Final = "the connection was interrupted"
 NOT_PASTED: Final = "the program did not fetch what was pasted"
 
 
+class InputTarget(Protocol):
+    """What guests' input needs from a shared desktop."""
+
+    guests: list[Guest]
+    guest_list: GuestList
+    grants: Grants
+    clipboard: Clipboard
+    pastes: PasteCheck
+    broadcast: Broadcast
+    audit: Callable[..., None]
+
+    def note(self, guest: Guest, kind: str, **fields: object) -> None:
+        """Write a guest's action to the audit trail."""
+
+    def rights_of(self, guest: Guest) -> dict[str, object]:
+        """Return the content of a RIGHTS message for a guest."""
+
+    async def paste(self, guest: Guest, text: str) -> bool:
+        """Put a guest's text on the clipboard, and return whether it is there."""
+
+
 class GuestInput:
     """The input of a desktop's guests. A guest's stream outlives the connection, so that it can be resumed."""
 
     def __init__(
         self,
-        desktop: "SharedDesktop",
+        desktop: InputTarget,
         injector: InputInjector,
         in_thread: Callable[[Callable[[], Any]], Awaitable[Any]],
     ) -> None:
@@ -171,7 +193,7 @@ class GuestInput:
             self._wakeups[guest].set()
 
     def _refusal(self, guest: Guest, right: Right) -> str:
-        return self._desktop.refusal(guest.node, right, despite_gap=not self._injector.needs_video)
+        return self._desktop.grants.refusal(guest.node, right, despite_gap=not self._injector.needs_video)
 
     def _refusals(self, guest: Guest) -> dict[Right, str]:
         return {right: self._refusal(guest, right) for right in INPUT}

@@ -7,20 +7,18 @@ whichever monitor is now at the remembered position. Lucid therefore remembers t
 
 import json
 import subprocess
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from pipeline.sources.portal import consent
 from pipeline.sources.portal.bus import PortalError
 from pipeline.sources.portal.layout import PortalStream
+from pipeline.sources.portal.options import Connectors, PortalOptions
 from pipeline.sources.rectangles import Rect
-
-if TYPE_CHECKING:
-    from pipeline.sources.portal.session import PortalOptions
 
 LOOKUP_S: Final = 5.0
 UNIDENTIFIED: Final = (
@@ -29,9 +27,6 @@ UNIDENTIFIED: Final = (
 )
 _KWIN_NODE: Final = "kwin-screencast-"
 """KWin names a monitor's PipeWire stream with this and the connector (screencaststream.cpp, screencastmanager.cpp)."""
-
-Connectors = Mapping[str, Rect]
-"""The monitors' places in the desktop's logical coordinates, by their names, such as HDMI-1."""
 
 
 async def identify(streams: Sequence[PortalStream], connectors: Connectors) -> tuple[PortalStream, ...]:
@@ -85,7 +80,7 @@ def _find_monitor(streams: Sequence[PortalStream], wanted: str) -> PortalStream:
 class MonitorChoice:
     """The monitors that the owner chose for a recording. A chosen monitor is never replaced by another."""
 
-    def __init__(self, options: "PortalOptions", *, is_plasma: bool, with_input: bool) -> None:
+    def __init__(self, options: PortalOptions, *, is_plasma: bool, with_input: bool) -> None:
         self._options, self._is_plasma = options, is_plasma
         self._gets_all = is_plasma and with_input
         """Whether the desktop streams every monitor without asking which."""

@@ -13,10 +13,9 @@
 A desktop's session ends with its D-Bus connection, so the recorder holds it, and not the screen process.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
-from dataclasses import dataclass, replace
-from pathlib import Path
+from dataclasses import replace
 from typing import Any, Final
 
 import trio
@@ -26,7 +25,8 @@ from pipeline.session import cause
 from pipeline.sources.portal import consent, dialog
 from pipeline.sources.portal.bus import DAEMON, Bus, PortalError, Signal, open_bus
 from pipeline.sources.portal.layout import PortalStream
-from pipeline.sources.portal.monitors import Connectors, MonitorChoice, identify
+from pipeline.sources.portal.monitors import MonitorChoice, identify
+from pipeline.sources.portal.options import PortalOptions
 from pipeline.sources.rectangles import Rect
 
 DIALOG_S: Final = 300.0
@@ -49,32 +49,6 @@ MOVED: Final = wording.MONITOR_CHANGED
 CRASHED: Final = wording.PORTAL_CRASHED
 
 _SCREEN_SAVERS: Final = ("org.gnome.ScreenSaver", "org.freedesktop.ScreenSaver")
-
-
-async def _no_connectors() -> Connectors:
-    return {}
-
-
-@dataclass(frozen=True, slots=True)
-class PortalOptions:
-    """What to ask the desktop for."""
-
-    address: str
-    """The D-Bus address of the session bus."""
-    is_shared: bool = False
-    """Whether to ask for the keyboard, the pointer and the clipboard too, and to keep the screen from idling."""
-    window: bool = False
-    """Whether the owner picks one window. It never comes with input, which would follow the focus to other windows."""
-    monitor: str = ""
-    """The only monitor to record of those that the owner shares: its name, or its number from the left."""
-    token_file: Path | None = None
-    choose_again: bool = False
-    """Whether to ignore the remembered consent."""
-    applications: Path | None = None
-    """The user's directory of desktop entries."""
-    connectors: Callable[[], Awaitable[Connectors]] = _no_connectors
-    notify: Callable[[str], None] = lambda _message: None
-    """Called with what the owner needs to know."""
 
 
 class PortalSession:

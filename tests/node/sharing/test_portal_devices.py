@@ -20,7 +20,8 @@ from node.sharing.input.events import InputRefusedError
 from node.sharing.input.portal_input import IBUS, NOT_IN_LAYOUT, REFUSED, UNKNOWN_LAYOUT, layout_in_settings
 from pipeline.sources.portal.bus import DAEMON
 from pipeline.sources.portal.layout import arrange
-from pipeline.sources.portal.session import PortalOptions, PortalSession, open_portal
+from pipeline.sources.portal.options import PortalOptions
+from pipeline.sources.portal.session import PortalSession, open_portal
 from pipeline.sources.wayland import list_connectors
 from tests.desktops.desktop import Click, Desktop, Size
 from tests.desktops.fake import fake_gnome
