@@ -10,6 +10,7 @@ from babel.messages.pofile import read_po, write_po
 
 from node.alerts.advice import ADVICE, PAGE_LINKS, UNKNOWN
 from node.health import credit, network_summary, verdict
+from node.home.settings import SETTINGS
 from node.jobs import options
 from node.proofs.excerpt_plan import LIMIT_TEXTS
 from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
@@ -34,6 +35,8 @@ def extract() -> Catalog:
     explanations = [text for advice in (*ADVICE.values(), UNKNOWN) for text in (advice.sentence, advice.remedy)]
     for text in (*explanations, *PAGE_LINKS.values()):
         template.add(text, locations=[("advice.py", None)])
+    for spec in SETTINGS.values():
+        template.add(spec.label, locations=[("settings.py", None)])
     for right in Right:
         for text in (right.label, right.action):
             template.add(text, locations=[("rights.py", None)])

@@ -20,8 +20,9 @@ from node.files.failures import FAILURES_DIRECTORY
 from node.files.state_file import OnDamage, StateFile
 from node.home import mounts
 from node.home.layout import Journals, RecordPaths, SearchDirectory
-from node.home.settings import Config, validate
+from node.home.settings import Config
 from node.home.settings_text import edit_settings, save_settings, template
+from node.home.settings_validation import validate
 from node.runtime import ownership, portability
 from node.text import value_parsers
 from node.text.console import shell_word

@@ -1,20 +1,18 @@
 """The settings in config.toml.
 
-Each setting is declared once, as a field of `Config`. Its validation, the config.toml template and the configuration
-reference are derived from that declaration.
+Each setting is declared once, as a field of `Config`. Its validation, its field in the web UI, the config.toml template
+and the configuration reference are derived from that declaration.
 """
 
 import json
 import re
-from argparse import ArgumentTypeError
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields
-from functools import partial
-from pathlib import Path
-from typing import Any, Final, TypeVar
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from typing import Final
 
 from consensus.time_units import DAY_S
 from node.exits import UsageError
+from node.home.setting_spec import SettingSpec, TextFormat, setting
 from node.text import value_parsers
 
 AUTO: Final = "auto"
@@ -23,98 +21,6 @@ INITIAL_SETTINGS: Final = {"web_listen": "127.0.0.1:8080"}
 _CHAIN_KEPT: Final = "2 years"
 """The chain history that a node keeps by default unless it is a bootstrap node: about 6 GB."""
 _DAYS: Final = {"d": 1, "w": 7, "y": 366}
-_Value = TypeVar("_Value", bool, int, str)
-
-
-@dataclass(frozen=True, slots=True)
-class TextFormat:
-    """The values that a string setting accepts. No format allows a connection off this machine except through tor."""
-
-    pattern: str
-    description: str
-    choices: tuple[str, ...] = ()
-    """All values, if they are a fixed list."""
-    is_secret: bool = False
-    """Whether a value may contain a key, so that an error must not repeat it."""
-
-
-@dataclass(frozen=True, slots=True)
-class SettingSpec:
-    """The declaration of one setting. Its type is that of its default."""
-
-    section: str
-    name: str
-    default: bool | int | str
-    description: str
-    accepts: range | TextFormat | None
-    parse: Callable[[str], Any]
-    separator: str | None
-    """The separator of a setting with several values, which may also be written as a TOML array."""
-
-    @property
-    def path(self) -> str:
-        """The name by which users know the setting: SECTION.NAME."""
-        return f"{self.section}.{self.name}"
-
-    @property
-    def accepted(self) -> str:
-        """A description of the valid values."""
-        match self.accepts:
-            case range():
-                return f"{self.accepts[0]} to {self.accepts[-1]}"
-            case TextFormat():
-                return self.accepts.description
-            case None:
-                return "true or false" if isinstance(self.default, bool) else "any text"
-
-    def read(self, value: object) -> Any:
-        """Convert a value from the file to this setting's type. Raise ArgumentTypeError if it is invalid."""
-        kind = type(self.default)
-        if isinstance(value, list) and self.separator is not None:
-            value = self.separator.join(map(str, value))
-        if type(value) is not kind or kind is str:
-            if not isinstance(value, (str, int, float)):
-                raise ArgumentTypeError(f"must be one value of type {kind.__name__}")
-            try:
-                value = self.parse(str(value))
-            except ArgumentTypeError as error:
-                raise ArgumentTypeError(f"is invalid: {error}") from error
-        if isinstance(self.accepts, range) and value not in self.accepts:
-            raise ArgumentTypeError(f"is {value} and must be {self.accepted}")
-        if not isinstance(self.accepts, TextFormat):
-            return value
-        text = str(value)
-        for variant in (text, text.lower(), text.upper(), text.lower().replace("localhost", "127.0.0.1")):
-            if re.fullmatch(self.accepts.pattern, variant):
-                return variant
-        if self.accepts.is_secret:
-            raise ArgumentTypeError(f"must be {self.accepted}")
-        raise ArgumentTypeError(f"is {text!r} and must be {self.accepted}")
-
-
-def _parser(name: str, default: object, accepts: range | TextFormat | None) -> Callable[[str], Any]:
-    """Return the parser for a setting that is written as text. Every number has a range, which its errors name."""
-    if isinstance(accepts, range):
-        unit = "gb" if "gb" in name.split("_") else ""
-        return partial(value_parsers.integer, low=accepts[0], high=accepts[-1], what="a valid value", unit=unit)
-    return value_parsers.flag if isinstance(default, bool) else value_parsers.line
-
-
-def _setting(
-    path: str,
-    default: _Value,
-    description: str,
-    accepts: range | TextFormat | None = None,
-    *,
-    parse: Callable[[str], Any] | None = None,
-    separator: str | None = None,
-) -> _Value:
-    """Declare a field of `Config`. `path` is its SECTION.NAME in the file."""
-    section, name = path.split(".")
-    spec = SettingSpec(
-        section, name, default, description, accepts, parse or _parser(name, default, accepts), separator
-    )
-    return field(default=default, metadata={"spec": spec})
 
 
 def _between(low: int, high: int) -> range:
@@ -149,140 +55,173 @@ _TOR_ENDPOINT: Final = TextFormat(rf"|/.+|127\.0\.0\.1:{_PORT}", "an absolute so
 class Config:
     """The settings of one node."""
 
-    fps: int = _setting(
+    fps: int = setting(
         "record.fps",
+        "Frames per second",
         15,
         "Frames per second of a screen recording. If this is not set, `share` uses 25.",
         _between(1, 60),
         parse=value_parsers.fps,
     )
-    encoder: str = _setting(
-        "record.encoder", AUTO, 'The FFmpeg H.264 encoder. "auto" uses the first one that works on this machine.'
+    encoder: str = setting(
+        "record.encoder",
+        "Video encoder",
+        AUTO,
+        'The FFmpeg H.264 encoder. "auto" uses the first one that works on this machine.',
     )
-    audit: bool = _setting(
+    audit: bool = setting(
         "record.audit",
+        "Keep an activity list",
         default=True,
         description=(
             "Record an audit trail of key classes, focus changes and clipboard owners. "
             "It never contains the typed text."
         ),
     )
-    titles: bool = _setting(
+    titles: bool = setting(
         "record.titles",
+        "Include window titles in the activity list",
         default=False,
         description="Include window titles in the audit trail. Titles can reveal text that was typed.",
     )
-    sound: str = _setting(
+    sound: str = setting(
         "record.sound",
+        "Sound",
         "off",
         'The sound to record: "desktop" is the audio output, and "mic" is the microphone.',
         _one_of("off", "desktop", "mic"),
     )
-    timestamps: str = _setting(
+    timestamps: str = setting(
         "record.timestamps",
+        "Independent timestamps",
         "ask",
         "Whether recordings get RFC 3161 timestamps. The requests leave Tor by an exit. "
         'With "ask", nothing is sent until you have agreed at a terminal.',
         _one_of("ask", "on", "off"),
     )
-    timestamp_authorities: str = _setting(
+    timestamp_authorities: str = setting(
         "record.timestamp_authorities",
+        "Timestamp authorities",
         "http://timestamp.digicert.com http://timestamp.sectigo.com",
         "The timestamp authorities. Each is asked for every timestamp, through tor unless it is on this machine.",
         TextFormat(rf"{_HTTP_URL}(?: {_HTTP_URL})*", "URLs such as http://HOST/PATH, separated by spaces"),
         separator=" ",
     )
-    timestamp_roots: str = _setting(
+    timestamp_roots: str = setting(
         "record.timestamp_roots",
+        "File with trusted certificates",
         "",
         "A PEM or DER file with the certificates of authorities that you chose. A response is stored only if it leads "
         "to one of these or to a root that Lucid pins.",
         _FILE,
     )
 
-    quota_gb: int = _setting(
+    quota_gb: int = setting(
         "store.quota_gb",
+        "Disk space for your recordings, in GB",
         0,
         "The disk quota for your own sealed chunks, in gigabytes (10^9 bytes). 0 means no limit.",
         _GIGABYTES,
         parse=value_parsers.quota,
     )
-    replicas_gb: int = _setting(
+    replicas_gb: int = setting(
         "store.replicas_gb",
+        "Disk space for other members, in GB",
         0,
         "The disk space offered for other nodes' chunks, in gigabytes. 0 offers none. "
         "Only 8,192 replicas earn credit, about 21 GB of office recordings.",
         _GIGABYTES,
         parse=value_parsers.quota,
     )
-    replicas_at: str = _setting(
+    replicas_at: str = setting(
         "store.replicas_at",
+        "Folder for other members' data",
         "",
         "The existing directory in which other nodes' chunks are kept. When it changes, the node moves them there. "
         "If empty, they are kept in the data directory.",
         TextFormat("|/.+", "an absolute directory path, or empty"),
     )
-    owner_limits: str = _setting(
+    owner_limits: str = setting(
         "store.owner_limits",
+        "Limits for single owners",
         "",
         "The most bytes that you store for certain owners, where 0 refuses the owner. "
         "`lucid-node store limit OWNER SIZE` edits this list.",
         TextFormat(rf"|{_OWNER_LIMIT}(?: {_OWNER_LIMIT})*", "entries NODE_ID=BYTES, separated by spaces, or empty"),
         separator=" ",
     )
-    admitted_only: bool = _setting(
+    admitted_only: bool = setting(
         "store.admitted_only",
+        "Give your recordings only to admitted members",
         default=False,
         description=(
             "Store replicas of your recordings only on members that the voters have admitted. "
             "Existing replicas are moved to them."
         ),
     )
-    retention: str = _setting(
+    retention: str = setting(
         "store.retention",
+        "Delete recordings automatically after",
         "",
         "How long closed sessions are kept. Each deletion is announced a day in advance, "
         "and sessions on legal hold are kept. If empty, sessions are kept until you delete them.",
         TextFormat(_LENGTH, f"{_LENGTHS}, or empty"),
     )
-    store_at: str = _setting(
+    store_at: str = setting(
         "store.at",
+        "MongoDB cluster for the records",
         "",
         "The MongoDB cluster that stores the records, as set by `lucid-node store move`. If empty, "
         "they are stored in the data directory.",
         TextFormat("|mongodb://[^\\s]+", "mongodb://127.0.0.1:PORT/DATABASE, or empty"),
     )
-    store_password_file: str = _setting(
-        "store.password_file", "", "A file whose first line is the password of the user in store.at.", _FILE
+    store_password_file: str = setting(
+        "store.password_file",
+        "File with the cluster's password",
+        "",
+        "A file whose first line is the password of the user in store.at.",
+        _FILE,
     )
-    store_chunks_to: str = _setting(
+    store_chunks_to: str = setting(
         "store.chunks_to",
+        "Move old recordings to",
         "",
         "The directory or S3 bucket to which the oldest recordings are moved when the local ones exceed "
         "store.chunks_here_gb. It is written like backup.to.",
         _DESTINATION,
     )
-    store_chunks_keys_file: str = _setting(
-        "store.chunks_keys_file", "", "The credentials for store.chunks_to, as in backup.keys_file.", _FILE
+    store_chunks_keys_file: str = setting(
+        "store.chunks_keys_file",
+        "File with that storage's credentials",
+        "",
+        "The credentials for store.chunks_to, as in backup.keys_file.",
+        _FILE,
     )
-    store_chunks_region: str = _setting(
-        "store.chunks_region", "", "The region of store.chunks_to, as in backup.region.", _REGION
+    store_chunks_region: str = setting(
+        "store.chunks_region",
+        "Region of that storage",
+        "",
+        "The region of store.chunks_to, as in backup.region.",
+        _REGION,
     )
-    store_chunks_addressing: str = _setting(
+    store_chunks_addressing: str = setting(
         "store.chunks_addressing",
+        "Addressing style of that storage",
         AUTO,
         "The addressing style of store.chunks_to, as in backup.addressing.",
         _ADDRESSING,
     )
-    store_chunks_here_gb: int = _setting(
+    store_chunks_here_gb: int = setting(
         "store.chunks_here_gb",
+        "Recordings that stay on this disk, in GB",
         100,
         "The gigabytes of recordings that stay on the local disk when store.chunks_to is set.",
         _GIGABYTES,
     )
 
-    search_index: bool = _setting(
+    search_index: bool = setting(
         "search.index",
+        "Find guests and text that was on screen",
         default=False,
         description=(
             "Index closed sessions, so that a search also finds guests, files, applications and text that was on "
@@ -290,8 +229,9 @@ class Config:
             "turn this off."
         ),
     )
-    search_languages: str = _setting(
+    search_languages: str = setting(
         "search.languages",
+        "Languages of the text on screen",
         AUTO,
         "The languages of on-screen text. Each needs its package, such as tesseract-ocr-deu, and slows indexing down. "
         '"auto" is English and the installed languages of the locale. Adding a language indexes all sessions again.',
@@ -299,8 +239,9 @@ class Config:
         separator=" ",
     )
 
-    chain_keep: str = _setting(
+    chain_keep: str = setting(
         "chain.keep",
+        "Chain history to keep",
         AUTO,
         'How much chain history this node keeps. If empty, it keeps all blocks and all past account states. "auto" '
         "keeps two years, or all blocks on a bootstrap node that the network file lists. "
@@ -310,81 +251,98 @@ class Config:
             f'"auto", {_LENGTHS}, a count such as "500000 blocks", or empty',
         ),
     )
-    chain_replay_max: int = _setting(
+    chain_replay_max: int = setting(
         "chain.replay_max",
+        "Most blocks to replay",
         5_000,
         "A node that is more than this many blocks behind fetches a checkpoint from its peers instead of replaying "
         "them. With 0 it always replays. A node that keeps all blocks fetches one only if it cannot replay.",
         _between(0, 1_000_000_000),
     )
 
-    backup_to: str = _setting(
+    backup_to: str = setting(
         "backup.to",
+        "Destination",
         "",
         'The destination of automatic backups: a directory such as "/media/disk/lucid", or '
         'an S3 bucket such as "http://ADDRESS.onion/BUCKET" or "https://HOST/BUCKET", which is reached through tor. '
         "If empty, there are no automatic backups.",
         _DESTINATION,
     )
-    backup_keys_file: str = _setting(
+    backup_keys_file: str = setting(
         "backup.keys_file",
+        "File with the bucket's credentials",
         "",
         "A file with the bucket's access key on the first line and its secret key on the second.",
         _FILE,
     )
-    backup_region: str = _setting(
+    backup_region: str = setting(
         "backup.region",
+        "Region of the bucket",
         "",
         "The bucket's region. If empty, it is taken from the URL or from the server's response.",
         _REGION,
     )
-    backup_addressing: str = _setting(
+    backup_addressing: str = setting(
         "backup.addressing",
+        "Addressing style of the bucket",
         AUTO,
         'The addressing style: "virtual" sends requests to BUCKET.HOST, "path" to HOST/BUCKET, '
         'and "auto" uses the URL as it is written.',
         _ADDRESSING,
     )
-    backup_chunks: bool = _setting(
+    backup_chunks: bool = setting(
         "backup.chunks",
+        "Include the recordings",
         default=True,
         description=(
             "Back up the recordings, not only their records. If this is not set, a node in a network "
             "leaves them out only at a destination whose backups have never had them."
         ),
     )
-    backup_chain: bool = _setting(
+    backup_chain: bool = setting(
         "backup.chain",
+        "Include the network's chain",
         default=False,
         description=(
             "Back up the network's chain, in case all its other nodes are lost. The node then keeps the whole chain, "
             "regardless of chain.keep."
         ),
     )
-    backup_append_only: bool = _setting(
+    backup_append_only: bool = setting(
         "backup.append_only",
+        "Never delete anything at the destination",
         default=False,
         description="Never delete anything at the destination, for credentials that may write but not delete.",
     )
-    backup_days: int = _setting("backup.days", 7, "The number of daily snapshots to keep.", _between(0, 3650))
-    backup_weeks: int = _setting("backup.weeks", 4, "The number of weekly snapshots to keep.", _between(0, 520))
-    backup_months: int = _setting("backup.months", 12, "The number of monthly snapshots to keep.", _between(0, 1200))
-    backup_check_mb_per_day: int = _setting(
+    backup_days: int = setting(
+        "backup.days", "Daily backups to keep", 7, "The number of daily snapshots to keep.", _between(0, 3650)
+    )
+    backup_weeks: int = setting(
+        "backup.weeks", "Weekly backups to keep", 4, "The number of weekly snapshots to keep.", _between(0, 520)
+    )
+    backup_months: int = setting(
+        "backup.months", "Monthly backups to keep", 12, "The number of monthly snapshots to keep.", _between(0, 1200)
+    )
+    backup_check_mb_per_day: int = setting(
         "backup.check_mb_per_day",
+        "Daily download for checking a bucket, in MB",
         100,
         "The megabytes that the daily check downloads from each bucket, on average. After finding damage it reads up "
         "to ten times as much. 0 turns the daily check of buckets off.",
         _between(0, 1_000_000),
     )
 
-    alerts_file: str = _setting(
+    alerts_file: str = setting(
         "alerts.file",
+        "Write alerts to a file",
         "",
         'A file to which each alert is appended as one line of JSON, such as "/var/log/lucid-alerts.jsonl".',
         _FILE,
     )
-    alerts_webhook: str = _setting(
+    alerts_webhook: str = setting(
         "alerts.webhook",
+        "Send alerts to a web address",
         "",
         "A URL to which alerts are posted. An http:// URL must be an onion service or on this machine. An https:// "
         "URL, such as a topic of ntfy, is reached through a Tor exit: that service can read your alerts, but does not "
@@ -397,116 +355,135 @@ class Config:
             is_secret=True,
         ),
     )
-    alerts_format: str = _setting(
+    alerts_format: str = setting(
         "alerts.format",
+        "Format for the web address",
         AUTO,
         'What the webhook receives: "text" for a push service such as ntfy, or "alertmanager" for the JSON of '
         'Prometheus Alertmanager, which includes the node ID. "auto" means text for https:// and JSON for http://.',
         _one_of(AUTO, "text", "alertmanager"),
     )
-    alerts_desktop: bool = _setting(
-        "alerts.desktop", default=True, description="Show alerts as notifications on this user's desktop."
+    alerts_desktop: bool = setting(
+        "alerts.desktop",
+        "Show alerts on the desktop",
+        default=True,
+        description="Show alerts as notifications on this user's desktop.",
     )
-    alerts_report: bool = _setting(
+    alerts_report: bool = setting(
         "alerts.report",
+        "Send a weekly report too",
         default=False,
         description="Also send the output of `lucid-node report` to the file and the webhook every week.",
     )
 
-    transport: str = _setting(
+    transport: str = setting(
         "network.transport",
+        "Transport",
         AUTO,
         'How this node connects to others. "auto" follows the network file, and "loopback" is for devnets.',
         _one_of(AUTO, "tor", "loopback"),
     )
-    listen: str = _setting(
+    listen: str = setting(
         "network.listen",
+        "Address for other nodes",
         "127.0.0.1:0",
         "With the loopback transport, the address on which the daemon accepts other nodes; port 0 selects a free "
         'port. Over Tor it is used only if tor.mode is "external", as the target of your onion service; '
         "port 0 then selects the Unix socket `onion.socket` in the data directory.",
         TextFormat(rf"127\.0\.0\.1:(?:0|{_PORT})", "127.0.0.1:PORT"),
     )
-    replica_mbit_per_s: int = _setting(
+    replica_mbit_per_s: int = setting(
         "network.replica_mbit_per_s",
+        "Bandwidth for copies of recordings, in Mbit/s",
         0,
         "The bandwidth for sending replicas, and again for receiving those of other members, in Mbit/s. 0 means no "
         "limit. Votes, storage challenges, live sessions and downloads of your own recordings never wait for it.",
         _between(0, 100_000),
     )
-    traffic_gb_per_month: int = _setting(
+    traffic_gb_per_month: int = setting(
         "network.traffic_gb_per_month",
+        "Traffic limit per month, in GB",
         0,
         "The limit on traffic with other nodes per calendar month, received and sent together, in gigabytes. "
         "0 means no limit. Near the limit the node accepts no more replicas. Your own recordings, consensus and "
         "responses to storage challenges never stop, so they can exceed it. Tor's overhead is not counted.",
         _GIGABYTES,
     )
-    rpc: str = _setting(
+    rpc: str = setting(
         "network.rpc",
+        "Address of the JSON-RPC server",
         "",
         'The local address of the Ethereum JSON-RPC server, such as "127.0.0.1:8545". If empty, it is disabled.',
         TextFormat(rf"|127\.0\.0\.1:{_PORT}", "127.0.0.1:PORT, or empty"),
     )
-    rpc_reader: str = _setting(
+    rpc_reader: str = setting(
         "network.rpc_reader",
+        "Public key for remote JSON-RPC",
         "",
         "The public key of a client that may use JSON-RPC through a separate onion service. "
         "Generate it on the client with `lucid-node keys client-auth`. If empty, there is no remote access.",
         _CLIENT_KEY,
     )
-    rpc_origins: str = _setting(
+    rpc_origins: str = setting(
         "network.rpc_origins",
+        "Web sites that may use JSON-RPC",
         "",
         'The browser origins that may use JSON-RPC, such as "https://app.example chrome-extension://ID" for a wallet. '
         "If empty, none may.",
         TextFormat(rf"|{_ORIGIN}(?: {_ORIGIN})*", "origins such as https://app.example, separated by spaces, or empty"),
         separator=" ",
     )
-    stripes: int = _setting(
+    stripes: int = setting(
         "network.stripes",
+        "Parallel downloads",
         3,
         "The number of storage nodes from which parts of one chunk are fetched in parallel, each over its own circuit.",
         _between(1, 4),
     )
 
-    web_listen: str = _setting(
+    web_listen: str = setting(
         "web.listen",
+        "Address of the web UI",
         "",
         'The address of the web UI and the HTTP API, such as "127.0.0.1:8080" or "unix:/run/lucid/web". If empty, '
         'both are disabled. `lucid-node init` sets it to "127.0.0.1:8080".',
         TextFormat(rf"|unix:/.+|127\.0\.0\.1:{_PORT}", "127.0.0.1:PORT, unix:/PATH, or empty"),
     )
-    web_reader: str = _setting(
+    web_reader: str = setting(
         "web.reader",
+        "Public key for remote access",
         "",
         "The public key of a client that may open the web UI through a separate onion service. "
         "Generate it on the client with `lucid-node keys client-auth`. If empty, there is no remote access.",
         _CLIENT_KEY,
     )
 
-    tor_mode: str = _setting(
+    tor_mode: str = setting(
         "tor.mode",
+        "Which tor",
         "managed",
         'Which tor to use. "managed" starts a private tor process. "system" uses the machine\'s tor through its '
         'control port. With "external" you run the onion service yourself, and the daemon uses no control port.',
         _one_of("managed", "system", "external"),
     )
-    tor_control: str = _setting(
+    tor_control: str = setting(
         "tor.control",
+        "Control socket or port",
         "",
         'The control socket or port, such as "/run/tor/control" or "127.0.0.1:9051". Required in system mode.',
         _TOR_ENDPOINT,
     )
-    tor_socks: str = _setting(
+    tor_socks: str = setting(
         "tor.socks",
+        "SOCKS socket or port",
         "",
         'The SOCKS socket or port, such as "127.0.0.1:9050". Required in external mode; '
         "system mode defaults to /run/tor/socks.",
         _TOR_ENDPOINT,
     )
-    tor_onion: str = _setting(
+    tor_onion: str = setting(
         "tor.onion",
+        "Your onion address",
         "",
         'Your onion address and port, such as "ADDRESS.onion:4001". Required in external mode. Your torrc must '
         "forward it to network.listen, with `HiddenServicePort 4001 127.0.0.1:PORT` or `HiddenServicePort 4001 "
@@ -514,27 +491,31 @@ class Config:
         "service `unix:/run/lucid-node-tor/4001.socket`.",
         TextFormat(rf"|[a-z2-7]{{56}}\.onion:{_PORT}", "ADDRESS.onion:PORT"),
     )
-    tor_rotate_days: int = _setting(
+    tor_rotate_days: int = setting(
         "tor.rotate_days",
+        "Days until a new onion address",
         0,
         "In managed and system mode, the number of days after which the node moves to a new onion address. "
         "0 means never. The old address works for 14 more days, and the next rotation waits until then.",
         _between(0, 3650),
     )
-    tor_several_circuits: bool = _setting(
+    tor_several_circuits: bool = setting(
         "tor.several_circuits",
+        "Use the fastest of several routes",
         default=True,
         description="Carry a shared desktop over the fastest of several circuits, with spares for when it stalls. "
         "Either the owner or a guest who uses `connect` can turn this off, which shows fewer relays the session.",
     )
-    tor_allow_outdated: bool = _setting(
+    tor_allow_outdated: bool = setting(
         "tor.allow_outdated",
+        "Accept an outdated tor",
         default=False,
         description="Accept a tor older than 0.4.9.11 on a public network. A version before 0.4.9 may still be "
         "unable to connect, because the Tor network no longer supports it.",
     )
-    tor_bridges: str = _setting(
+    tor_bridges: str = setting(
         "tor.bridges",
+        "Bridges",
         "",
         "In managed mode, the bridges to use where Tor is blocked. Copy them from bridges.torproject.org, "
         "one per line between ''' and '''. `lucid-node doctor` names any transport program that they need.",
@@ -544,8 +525,9 @@ class Config:
         parse=value_parsers.bridges,
         separator="\n",
     )
-    tor_proxy: str = _setting(
+    tor_proxy: str = setting(
         "tor.proxy",
+        "Proxy",
         "",
         "In managed mode, the proxy through which tor connects where direct connections are blocked.",
         TextFormat(
@@ -554,8 +536,9 @@ class Config:
         ),
     )
 
-    tron_nodes: str = _setting(
+    tron_nodes: str = setting(
         "tron.nodes",
+        "TRON nodes",
         "",
         'For a network with payouts: two TRON nodes with different operators, such as "https://HOST '
         'http://ADDRESS.onion". They are queried through tor, unless they are on this machine, and a response is '
@@ -571,8 +554,9 @@ class Config:
         separator=" ",
     )
 
-    payouts_partners: str = _setting(
+    payouts_partners: str = setting(
         "payouts.partners",
+        "Further nodes that exchange payments",
         "",
         "Additional nodes with which payment batches are exchanged, besides those whose own accounts are signers. "
         "List the nodes that prepare batches or sign with a hardware key.",
@@ -580,17 +564,23 @@ class Config:
         separator=" ",
     )
 
-    wallet_pkcs11: str = _setting(
+    wallet_pkcs11: str = setting(
         "wallet.pkcs11",
+        "Library of the hardware token",
         "",
         'The PKCS#11 library of a hardware token or security module, such as "/usr/lib/softhsm/libsofthsm2.so".',
         _FILE,
     )
-    wallet_pin_file: str = _setting(
-        "wallet.pin_file", "", "A file whose first line is the token's PIN. If empty, you are prompted for it.", _FILE
+    wallet_pin_file: str = setting(
+        "wallet.pin_file",
+        "File with the token's PIN",
+        "",
+        "A file whose first line is the token's PIN. If empty, you are prompted for it.",
+        _FILE,
     )
-    wallet_ledger: str = _setting(
+    wallet_ledger: str = setting(
         "wallet.ledger",
+        "Connection to the Ledger",
         "usb",
         "How to reach a Ledger: over USB, or at the address of its emulator.",
         TextFormat(rf"usb|127\.0\.0\.1:{_PORT}", '"usb" or 127.0.0.1:PORT'),
@@ -625,10 +615,6 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     for section in dict.fromkeys(spec.section for spec in SETTINGS.values())
 }
 """The field name of each setting, by its section and its name in the file."""
-_REQUIRED_BY_TOR_MODE: Final[Mapping[str, tuple[str, ...]]] = {
-    "system": ("tor_control",),
-    "external": ("tor_socks", "tor_onion"),
-}
 READ_AT_EACH_USE: Final = frozenset(
     {key for section in ("record", "search", "backup", "alerts", "wallet") for key in SECTIONS[section].values()}
     - {"backup_chain"}
@@ -654,62 +640,3 @@ def check_onion_services(config: Config) -> None:
             "web.reader publishes the web UI as an onion service, which requires the tor control port: "
             'set web.listen, and a tor.mode other than "external"'
         )
-
-
-def _advice_for_unknown(section: str, name: str) -> str:
-    """Name the sections that have a setting, since people append it to the file, or else list this section's."""
-    homes = [f"[{other}]" for other, names in SECTIONS.items() if name in names]
-    return f"put {name} under {' or '.join(homes)}" if homes else f"{section} has {', '.join(SECTIONS[section])}"
-
-
-def validate(file: Path, text: str, table: Mapping[str, Any]) -> Config:
-    """Validate a parsed settings file. Raise one UsageError that lists every error with its line number."""
-    errors = list[str]()
-    values = dict[str, Any]()
-    section_of = {spec.name: spec.section for spec in SETTINGS.values()}
-    for section, settings in table.items():
-        if section in section_of and not isinstance(settings, dict):
-            errors.append(
-                f"{_line_of(text, section)}{section} is outside any section: put it under [{section_of[section]}]"
-            )
-            continue
-        if settings == {}:
-            continue  # the template of a later release may have a section that this one lacks
-        if section not in SECTIONS or not isinstance(settings, dict):
-            line = _line_of(text, section)
-            errors.append(f"{line}[{section}] is not a section; the sections are {', '.join(SECTIONS)}")
-            continue
-        for name, value in settings.items():
-            if (key := SECTIONS[section].get(name)) is None:
-                advice = _advice_for_unknown(section, name)
-                errors.append(f"{_line_of(text, section, name)}{section}.{name} is not a setting; {advice}")
-                continue
-            try:
-                values[key] = SETTINGS[key].read(value)
-            except ArgumentTypeError as error:
-                errors.append(f"{_line_of(text, section, name)}{section}.{name} {error}")
-    mode = values.get("tor_mode", "")
-    missing = [SETTINGS[key].name for key in _REQUIRED_BY_TOR_MODE.get(mode, ()) if not values.get(key)]
-    errors += [f'tor.mode = "{mode}" needs tor.{name}' for name in missing]
-    errors += [
-        f'tor.{name} requires managed mode, but tor.mode is "{mode}": put {it} in the torrc of that tor'
-        for name, it in (("bridges", "them"), ("proxy", "it"))
-        if mode in _REQUIRED_BY_TOR_MODE and values.get(f"tor_{name}")
-    ]
-    if errors:
-        raise UsageError(f"{file}: " + "; ".join(errors))
-    return Config(**values)
-
-
-def _line_of(text: str, *path: str) -> str:
-    """Return the prefix "line N: " for the first line that names a section or a setting, or an empty string."""
-    header = list[str]()
-    for number, row in enumerate(text.splitlines(), 1):
-        names = re.findall(r"[^\s\[\].\"']+", re.split(r"[=#]", row)[0])
-        if row.lstrip().startswith("["):
-            header, names = names, []
-        if re.search(r"=\s*{", row):
-            names += [name for name in path[1:] if name in row]
-        if tuple(header + names)[: len(path)] == path:
-            return f"line {number}: "
-    return ""

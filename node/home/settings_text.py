@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import UsageError, explain_os_errors
-from node.home.settings import SECTIONS, SETTINGS, validate
+from node.home.settings import SECTIONS, SETTINGS
+from node.home.settings_validation import validate
 from node.text import value_parsers
 from pipeline import durable
 

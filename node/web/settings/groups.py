@@ -1,4 +1,4 @@
-"""The settings as the pages present them: with plain labels, and grouped by the task that they belong to."""
+"""The settings as the pages present them: grouped by the task that they belong to, and with hints."""
 
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -62,74 +62,6 @@ GROUPS: Final[Mapping[str, SettingGroup]] = {
 }
 """The groups by the value of their form's field `section`."""
 
-LABELS: Final[Mapping[str, str]] = {
-    "fps": _("Frames per second"),
-    "encoder": _("Video encoder"),
-    "audit": _("Keep an activity list"),
-    "titles": _("Include window titles in the activity list"),
-    "sound": _("Sound"),
-    "timestamps": _("Independent timestamps"),
-    "timestamp_authorities": _("Timestamp authorities"),
-    "timestamp_roots": _("File with trusted certificates"),
-    "quota_gb": _("Disk space for your recordings, in GB"),
-    "replicas_gb": _("Disk space for other members, in GB"),
-    "replicas_at": _("Folder for other members' data"),
-    "owner_limits": _("Limits for single owners"),
-    "admitted_only": _("Give your recordings only to admitted members"),
-    "retention": _("Delete recordings automatically after"),
-    "store_at": _("MongoDB cluster for the records"),
-    "store_password_file": _("File with the cluster's password"),
-    "store_chunks_to": _("Move old recordings to"),
-    "store_chunks_keys_file": _("File with that storage's credentials"),
-    "store_chunks_region": _("Region of that storage"),
-    "store_chunks_addressing": _("Addressing style of that storage"),
-    "store_chunks_here_gb": _("Recordings that stay on this disk, in GB"),
-    "search_index": _("Find guests and text that was on screen"),
-    "search_languages": _("Languages of the text on screen"),
-    "chain_keep": _("Chain history to keep"),
-    "chain_replay_max": _("Most blocks to replay"),
-    "backup_to": _("Destination"),
-    "backup_keys_file": _("File with the bucket's credentials"),
-    "backup_region": _("Region of the bucket"),
-    "backup_addressing": _("Addressing style of the bucket"),
-    "backup_chunks": _("Include the recordings"),
-    "backup_chain": _("Include the network's chain"),
-    "backup_append_only": _("Never delete anything at the destination"),
-    "backup_days": _("Daily backups to keep"),
-    "backup_weeks": _("Weekly backups to keep"),
-    "backup_months": _("Monthly backups to keep"),
-    "backup_check_mb_per_day": _("Daily download for checking a bucket, in MB"),
-    "alerts_file": _("Write alerts to a file"),
-    "alerts_webhook": _("Send alerts to a web address"),
-    "alerts_format": _("Format for the web address"),
-    "alerts_desktop": _("Show alerts on the desktop"),
-    "alerts_report": _("Send a weekly report too"),
-    "transport": _("Transport"),
-    "listen": _("Address for other nodes"),
-    "traffic_gb_per_month": _("Traffic limit per month, in GB"),
-    "replica_mbit_per_s": _("Bandwidth for copies of recordings, in Mbit/s"),
-    "rpc": _("Address of the JSON-RPC server"),
-    "rpc_reader": _("Public key for remote JSON-RPC"),
-    "rpc_origins": _("Web sites that may use JSON-RPC"),
-    "stripes": _("Parallel downloads"),
-    "web_listen": _("Address of the web UI"),
-    "web_reader": _("Public key for remote access"),
-    "tor_mode": _("Which tor"),
-    "tor_control": _("Control socket or port"),
-    "tor_socks": _("SOCKS socket or port"),
-    "tor_onion": _("Your onion address"),
-    "tor_rotate_days": _("Days until a new onion address"),
-    "tor_several_circuits": _("Use the fastest of several routes"),
-    "tor_allow_outdated": _("Accept an outdated tor"),
-    "tor_bridges": _("Bridges"),
-    "tor_proxy": _("Proxy"),
-    "tron_nodes": _("TRON nodes"),
-    "payouts_partners": _("Further nodes that exchange payments"),
-    "wallet_pkcs11": _("Library of the hardware token"),
-    "wallet_pin_file": _("File with the token's PIN"),
-    "wallet_ledger": _("Connection to the Ledger"),
-}
-
 HINTS: Final[Mapping[str, str]] = {
     "fps": _("More frames are smoother, and need more disk space."),
     "audit": _("It lists when keys were pressed and which program was in front, but never what was typed."),
@@ -184,7 +116,7 @@ CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "timestamps": {"ask": _("Not decided yet"), "on": _("Request them"), "off": _("Do not request them")},
 }
-_LABEL_OF_PATH: Final = {spec.path: LABELS[key] for key, spec in SETTINGS.items()}
+_LABEL_OF_PATH: Final = {spec.path: spec.label for spec in SETTINGS.values()}
 
 
 def label_of(path: str) -> str:

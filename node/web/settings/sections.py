@@ -8,7 +8,8 @@ from fastapi.responses import Response
 
 from node.backup.options import effective_config
 from node.home.data_directory import Home, notify_socket
-from node.home.settings import READ_AT_EACH_USE, SETTINGS, Config, TextFormat
+from node.home.setting_spec import TextFormat
+from node.home.settings import READ_AT_EACH_USE, SETTINGS, Config
 from node.home.settings_file import is_editable, settings_version
 from node.web.accounts import Scope, Visitor
 from node.web.auth import OPERATOR, Authenticated, Form, requires_login
@@ -18,7 +19,7 @@ from node.web.owner_check import check_owner
 from node.web.rendering import page, see_other
 from node.web.request_log import NOT_LOGGED, add_log_details, logs
 from node.web.settings.editing import HARMLESS, LOCKED, SECRET, changes_in, describe_changes, prepare_edit
-from node.web.settings.groups import ADVANCED, CAUTIONS, CHOICES, GENERAL, GROUPS, HINTS, LABELS, group_of
+from node.web.settings.groups import ADVANCED, CAUTIONS, CHOICES, GENERAL, GROUPS, HINTS, group_of
 
 router: Final = APIRouter()
 
@@ -53,7 +54,7 @@ def _field(key: str, config: Config) -> dict[str, object]:
     return {
         "key": key,
         "spec": spec,
-        "label": LABELS[key],
+        "label": SETTINGS[key].label,
         "hint": HINTS.get(key, ""),
         "caution": CAUTIONS.get(key, ""),
         "value": "" if key in SECRET else saved,

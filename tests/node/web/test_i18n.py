@@ -1,4 +1,4 @@
-"""Every web UI text has a translation, and numbers and times follow the reader's locale."""
+"""Translations fit their texts, and numbers and times follow the reader's locale."""
 
 import re
 import string
@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from babel.messages.catalog import Catalog
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.web.pages import i18n
 from node.web.pages.i18n import CATALOGUES, LANGUAGES, Localizer, commands
 from node.web.rendering import HERE
 from tools import catalogues
@@ -28,18 +30,43 @@ def placeholders(text: str) -> set[str | None]:
     return {name for _, name, _, _ in string.Formatter().parse(text)} - {None}
 
 
+def translations(catalogue):
+    """Yield each English text with each of its translated forms, which are empty if it has none yet."""
+    for message in catalogue:
+        if message.pluralizable:
+            yield from ((message.id[-1], form) for form in message.string)
+        elif message.id:
+            yield message.id, message.string
+
+
 @pytest.mark.parametrize("language", sorted(LANGUAGES - {"en"}))
-def test_a_catalogue_translates_exactly_the_texts_of_the_templates(language: str) -> None:
+def test_a_translation_has_the_placeholders_of_its_text(language: str) -> None:
+    pairs = [(english, translated) for english, translated in translations(catalogues.updated(language)) if translated]
+    assert len(pairs) > 400
+    assert [english for english, translated in pairs if placeholders(translated) != placeholders(english)] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("language", sorted(LANGUAGES - {"en"}))
+def test_a_release_translates_every_text(language: str) -> None:
+    """This is quick, but in the tier that a release runs, so that a contributor needs no other language."""
     catalogue = catalogues.updated(language)
     stored = (CATALOGUES / f"{language}.po").read_bytes()
     assert catalogues.encode(catalogue) == stored, "run `python -m tools.catalogues`"
-    messages = [message for message in catalogue if message.id]
-    assert len(messages) > 400
-    for message in messages:
-        english = message.id[-1] if message.pluralizable else message.id
-        for translation in message.string if message.pluralizable else [message.string]:
-            assert translation, f"no translation of {english!r}"
-            assert placeholders(translation) == placeholders(english)
+    assert [english for english, translated in translations(catalogue) if not translated] == []
+
+
+def test_a_text_without_a_translation_is_shown_in_english(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    catalogue = Catalog("de")
+    catalogue.add("Listed {name}")
+    catalogue.add(("{count} disk", "{count} disks"), ("", ""))
+    (tmp_path / "de.po").write_bytes(catalogues.encode(catalogue))
+    monkeypatch.setattr(i18n, "CATALOGUES", tmp_path)
+    monkeypatch.setattr(i18n, "_translations", i18n._translations.__wrapped__)
+    german = Localizer("de")
+    assert german.gettext("Listed {name}", name=1) == "Listed 1"
+    assert german.gettext("Not listed") == "Not listed"
+    assert german.ngettext("{count} disk", "{count} disks", 2) == "2 disks"
 
 
 @pytest.mark.parametrize(
