@@ -36,9 +36,10 @@ from tests.node.web.clients import new_code
 from tests.node.web.processes import make_web_process
 from tests.reservations import free_port
 from tests.system.accessibility import check_page, submit, zoomed
+from tests.system.manual import PAGES
 from tests.system.waiting import awaited
 from tools.manual import backend
-from tools.manual.build import OUTPUT, ROOT, build_manual
+from tools.manual.build import OUTPUT, ROOT, build_manual, source_files
 
 SECTIONS = sorted({*COMMANDS.values(), *PAGES.values(), *FINDINGS.values()})
 VERDICTS = {"excluded", "full", "leaving", "locked", "unattended", "unchecked", "uncopied"}
@@ -104,6 +105,15 @@ def test_alert_opens_its_section_and_other_words_a_search(tmp_path, monkeypatch)
     assert topic_url("") == f"{tmp_path.as_uri()}/docs/README.html"
 
 
+def test_manual_is_built_from_the_pages_that_its_links_reach(tmp_path):
+    assert {ROOT / name for name in PAGES if name.startswith("docs/")} <= {*source_files()}
+    pages = {"docs/README.md": "[a](a.md#b)", "docs/a.md": "![](b.png) [up](../C.md)", "docs/b.png": "", "C.md": ""}
+    (tmp_path / "docs").mkdir()
+    for name, text in (pages | {"NOTES.md": "[broken](x.md)", "docs/draft.md": ""}).items():
+        (tmp_path / name).write_text(text)
+    assert source_files(tmp_path) == sorted(tmp_path / name for name in pages)
+
+
 def test_only_a_wheel_needs_sphinx(monkeypatch):
     monkeypatch.chdir(ROOT)
     assert "sphinx" in " ".join(backend.get_requires_for_build_wheel())
@@ -167,6 +177,7 @@ async def test_user_follows_a_warning_to_its_section_and_finds_a_lost_disk_by_se
         for start in (None, OUTPUT / "docs/README.html"):  # from the web UI, and from the files alone
             if start is not None:
                 await tab.show(start)
+            assert await tab.run("return document.querySelector('.to-web-ui').checkVisibility()") is (start is None)
             await submit(tab, "header form", q="lost disk")
             await tab.says("Search finished")
             assert "Recover from a lost disk" in " ".join(await awaited("results", first_results))

@@ -2,6 +2,8 @@
 
 import fcntl
 import hashlib
+import os
+import re
 import shutil
 import subprocess
 import sys
@@ -13,18 +15,24 @@ from typing import Final
 HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parents[1]
 OUTPUT: Final = ROOT / "build" / "manual"
-SOURCES: Final = (
-    "*.md",
-    "docs/**/*",
-    *(f"{package}/**/README.md" for package in ("consensus", "contracts", "netsim", "node", "pipeline", "tests")),
-)
+FIRST_PAGE: Final = "docs/README.md"
+_LINK: Final = re.compile(r"\]\(([^)#:]+\.(?:md|png|svg))[)#]")
 _STAMP: Final = "sources.sha256"
 
 
-def source_files() -> list[Path]:
-    """Return the files that become pages or pictures."""
-    files = {file for pattern in SOURCES for file in ROOT.glob(pattern) if file.is_file()}
-    return sorted(file for file in files if "node_modules" not in file.parts)
+def source_files(root: Path = ROOT) -> list[Path]:
+    """Return the pages and pictures to which links lead from the first page. Someone's own notes are not among them."""
+    found = set[Path]()
+    pending = [root / FIRST_PAGE]
+    while pending:
+        file = pending.pop()
+        if file in found or not file.is_file():  # Sphinx reports the link to a missing file
+            continue
+        found.add(file)
+        if file.suffix == ".md":
+            targets = _LINK.findall(file.read_text(encoding="utf-8"))
+            pending += [Path(os.path.normpath(file.parent / target)) for target in targets]
+    return sorted(found)
 
 
 def build_manual(output: Path = OUTPUT) -> None:
