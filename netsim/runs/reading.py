@@ -16,6 +16,7 @@ from netsim.network_rules import settings_of
 from netsim.results import sweep
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import from_file, recipe, unsimulated_settings, with_network_file
+from node.text.console import Console
 
 
 def read_run(
@@ -26,6 +27,8 @@ def read_run(
     The command line overrides the file.
     """
     base, table, more = load_scenario(args.scenario)
+    if args.scenario.endswith(".toml") and not table and not more.faults:
+        Console().warn(f"lucid-netsim: warning: {args.scenario} sets nothing, so the scenario is {base.name}")
     file = _network_file(args, base, table)
     options: dict[str, str] = {}
     for key, value in (*table.get("options", {}).items(), *args.option):

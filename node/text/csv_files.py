@@ -11,10 +11,11 @@ from node.text.spreadsheets import defuse_formulas
 _MONTHS: Final = (
     *("january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november"),
     *("december", "januar", "februar", "märz", "mrz", "mai", "juni", "juli", "oktober", "dezember"),
+    *("janvier", "février", "mars", "avril", "juin", "juillet", "août", "septembre", "octobre", "novembre", "décembre"),
 )
 _UNITS: Final = frozenset({"e", "t", "am", "pm", "eur", "usd"})
-"""The other words that an English or German spreadsheet accepts in a number or a time."""
-_TRUTHS: Final = frozenset({"true", "false", "wahr", "falsch"})
+"""The other words that an English, German or French spreadsheet accepts in a number or a time."""
+_TRUTHS: Final = frozenset({"true", "false", "wahr", "falsch", "vrai", "faux"})
 _SWISS: Final = frozenset({"CH", "LI"})
 """Their spreadsheets use a decimal point and semicolons in every language, although French prose has a comma."""
 

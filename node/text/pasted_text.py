@@ -11,13 +11,15 @@ from typing import Final
 from consensus.encoding import DEPTH_MAX, MalformedError, decode_shallow
 
 _ESCAPE: Final = re.compile(r"%(?:25)*([0-9a-fA-F]{2})")
+_SOFT_BREAK: Final = re.compile(r"=\r?\n")
+"""How a saved email in the quoted-printable encoding wraps a long line (RFC 2045, section 6.7)."""
 _BARE_CODE: Final = re.compile(r"""["'`<(\[]*([a-z2-7]{40}[a-z0-9]*)["'`)\].,]*""")
 _BASE32: Final = re.compile("[a-z2-7]*")
 _DIGITS: Final = str.maketrans("abcdefghijklmnopqrstuvwxyz234567", "0123456789abcdefghijklmnopqrstuv")
 
 
 def _words(text: str) -> list[str]:
-    unescaped = _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)), text)
+    unescaped = _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)), _SOFT_BREAK.sub(" ", text))
     return re.sub("[^!-~]|>", " ", unescaped).lower().split()
 
 

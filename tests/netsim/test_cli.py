@@ -282,6 +282,12 @@ def test_help_examples_parse(command: str, capsys: pytest.CaptureFixture[str]) -
         assert parser(HANDLERS).parse_args(arguments).does is HANDLERS[command]
 
 
+def test_empty_scenario_file_is_pointed_out(tmp_path, capsys) -> None:
+    (file := tmp_path / "unsaved.toml").write_text("# to do\n")
+    assert main(["run", str(file), "--plan"]) == 0
+    assert "unsaved.toml sets nothing, so the scenario is bootstrap" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("options", [["--plan"], ["--nodes", "5,6"]], ids=["run", "sweep"])
 def test_time_without_a_unit_is_pointed_out(tmp_path, capsys, monkeypatch, options) -> None:
     monkeypatch.setattr("netsim.__main__._run_sweep", lambda *_: 0)  # the warning precedes the runs

@@ -63,7 +63,7 @@ SURROUNDINGS = [
     "Grüße, Bob:\n\n{}\nsee you at 10\n-- \nAnn",
     "https://example.org/help or help.onion explains this: {} thanks",
 ]
-BREAKS = ["\n", "\r\n> > ", " ", "\t", "\u00a0", "\u200b", "\u200d", "\u00ad", "\u2060", "\u2028"]
+BREAKS = ["\n", "=\r\n", "\r\n> > ", " ", "\t", "\u00a0", "\u200b", "\u200d", "\u00ad", "\u2060", "\u2028"]
 ENCODINGS = [
     *((b"", name) for name in ("utf-8", "utf-8-sig", "utf-16-le", "utf-16-be")),
     (codecs.BOM_UTF16_LE, "utf-16-le"),

@@ -25,6 +25,7 @@ from tests.node.payouts.periods import LATE, OTHER, TERMS, period_end
 pytestmark = pytest.mark.component
 
 NAMES = ["=1+1", "007", "1-2", 'Müller; "Bob"', "a;b", "Jan 2", "Mai 2027", "TRUE", "wahr", "1e5", "50%", "-5", "Bob"]
+NAMES += ["2 janv.", "3 août", "VRAI"]
 MEMBERS = dict(zip([OTHER, LATE, *(Address(bytes([at]) * 20) for at in range(0x90, 0xFF))], NAMES, strict=False))
 LANGUAGE_IDS = {"en": 1033, "de": 1031, "fr": 1036, "fr_CH": 4108}
 OFFICE, TABLE = (f"{{urn:oasis:names:tc:opendocument:xmlns:{name}:1.0}}" for name in ("office", "table"))

@@ -31,7 +31,7 @@ function fromBase32(text: string): Bytes {
 /** Undo what messengers do to a link: escaping, even repeatedly, wrapping, quoting and invisible characters. */
 function restore(text: string): string {
   const unescaped = text.replace(/%(?:25)*([0-9a-f]{2})/gi, (_, code) => String.fromCharCode(Number.parseInt(code, 16)))
-  return unescaped.replace(/[^!-~]|>/g, "").toLowerCase()
+  return unescaped.replace(/=\r?\n|[^!-~]|>/g, "").toLowerCase()
 }
 
 /** Return whether an onion address has the checksum of its key, and version 3. */
