@@ -36,7 +36,6 @@ from tests.node.web.clients import new_code
 from tests.node.web.processes import make_web_process
 from tests.reservations import free_port
 from tests.system.accessibility import check_page, submit, zoomed
-from tests.system.manual import PAGES
 from tests.system.waiting import awaited
 from tools.manual import backend
 from tools.manual.build import OUTPUT, ROOT, build_manual, source_files
@@ -106,7 +105,7 @@ def test_alert_opens_its_section_and_other_words_a_search(tmp_path, monkeypatch)
 
 
 def test_manual_is_built_from_the_pages_that_its_links_reach(tmp_path):
-    assert {ROOT / name for name in PAGES if name.startswith("docs/")} <= {*source_files()}
+    assert {*ROOT.glob("docs/**/*.md")} <= {*source_files()}
     pages = {"docs/README.md": "[a](a.md#b)", "docs/a.md": "![](b.png) [up](../C.md)", "docs/b.png": "", "C.md": ""}
     (tmp_path / "docs").mkdir()
     for name, text in (pages | {"NOTES.md": "[broken](x.md)", "docs/draft.md": ""}).items():
