@@ -245,6 +245,11 @@ def coming_voters(params: Params, at: Checkpoint) -> dict[NodeId, int]:
 
     This is a forecast for the voters, and no rule depends on it. It errs towards a warning, because uptime can still
     rise and the median work can fall.
+
+    A member is on course after a quarter of the required membership, which leaves the voters three quarters of it to
+    react. It can become a voter at the first change of era after that membership is complete, or now if its handover
+    has begun. Members about whom the voters have decided are left out, and so is a network's second voter, whom it
+    needs anyway.
     """
     if not takes_voters_by_work(at) or len(at.voters) >= VOTERS_MAX:
         return {}

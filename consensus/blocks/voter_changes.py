@@ -48,6 +48,11 @@ def next_voters(
 
     `barred` voters were expelled or dismissed, and `lapsed` ones are absent or not eligible. Each sequence is in order
     of priority. A change is made only if a quorum of the resulting set has been seen recently.
+
+    The changes are tried one at a time, and each is compared with the present voters, not with the previous try. The
+    chosen set is therefore safe and able to finalise after every step. Barred voters go first and are not rationed,
+    because they are the danger. Lapsed and joining ones are each limited to a share of the voters, so that no single
+    handover can replace many.
     """
     if rules >= RULES_3 and sponsor_of(voters, trio := {*voters, *joining[: RESILIENT_VOTERS - 1]}):
         return trio

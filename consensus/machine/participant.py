@@ -489,6 +489,16 @@ class ConsensusParticipant:
         return self._views[key]
 
     def _process_vote(self, signed: SignedVote) -> tuple[Acceptance, list[ConsensusAction]]:
+        """Check a vote, add it to the pool, and return whether to forward it.
+
+        A vote is judged by the voters of the branch that it names. If that branch is unknown, a vote that a known key
+        has signed is still accepted, and kept as unplaced until its block arrives: it may be evidence of a double vote,
+        and the block may merely be late. Only a placed vote of a voter counts towards finality.
+
+        A vote is refused, which penalises its sender, only if its own branch shows it to be invalid. Whatever an honest
+        peer with another view might have sent is ignored. The window of four epochs bounds the pool, and allows for a
+        clock that is ahead and for a vote that is late.
+        """
         vote = signed.vote
         epoch = self._slot // self.params.hour_slots
         key = vote.target_hour, vote.voter
@@ -512,7 +522,9 @@ class ConsensusParticipant:
         else:
             self._unplaced.setdefault(key, signed)
         self._count(signed, is_placed=view is not None and vote.voter in view.checkpoint.key_of)
-        return Acceptance.ACCEPT, [] if self.signatory is None else self.signatory.observe_vote(public, signed)
+        if self.signatory is None:
+            return Acceptance.ACCEPT, []
+        return Acceptance.ACCEPT, self.signatory.observe_vote(public, signed)
 
     def _count(self, signed: SignedVote, *, is_placed: bool = True) -> None:
         """Queue a validly signed vote for a block, and count it in the fork choice if it is by its target's voter."""

@@ -37,7 +37,13 @@ _PER_LN2: Final = 6_196_328_018
 
 
 def log2fix(number: int) -> int:
-    """Return log₂ of a number from 1 to 2⁶⁴, truncated to units of 2⁻³², by repeatedly squaring a 64-bit mantissa."""
+    """Return log₂ of a number from 1 to 2⁶⁴, truncated to units of 2⁻³², by repeatedly squaring a 64-bit mantissa.
+
+    The position of the highest bit is the whole part, and leaves a mantissa from 1 to 2. Squaring it doubles its
+    logarithm, which moves the next binary digit before the point: that digit is 1 if the square reaches 2, and halving
+    then restores the range. Floating point would be shorter, but libraries differ in its last bit, and all nodes must
+    elect the same leader.
+    """
     whole = number.bit_length() - 1
     mantissa = number << 63 - whole if whole < 64 else number >> 1
     result = whole

@@ -51,6 +51,12 @@ def _provisional(stated: Sequence[Work], _witnesses: int) -> Work | None:
 
 
 def _combine(rules: int, tally: Tally, node: NodeId, span: int, stated: Sequence[Work], witnesses: int) -> Work | None:
+    """Return the work that a node's witnesses agree on, or None if too few have stated any.
+
+    A witness without a statement counts as stating no work, so a node gains nothing by leaving out a low one. Each
+    quantity is the upper median by itself. With three witnesses, a single statement may count instead, capped as the
+    module's docstring explains.
+    """
     if len(stated) < statements_needed(rules, witnesses):
         return None
     padded = [*stated, *[Work(0, 0, 0)] * (witnesses - len(stated))]

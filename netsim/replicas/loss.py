@@ -89,7 +89,16 @@ def yearly_rate(percent: float, times_a_year: int = 1) -> float:
 
 
 def yearly_loss(model: LossModel) -> YearlyLoss:
-    """Return the expected losses. The session's figure errs high if one event destroys several of its chunks."""
+    """Return the expected losses. The session's figure errs high if one event destroys several of its chunks.
+
+    A copy alternates between present and missing, so its odds of missing are its failure rate times its repair time. A
+    chunk is lost one by one when its only present copy fails. It is lost in a shock if no copy is left afterwards, less
+    the cases in which none was left anyway, which the first term has counted. Both are averaged over the number of
+    usable nodes, since a small network cannot always place all copies.
+
+    A session's chunks on the same set of holders are lost together, so its risk grows with the number of different
+    sets, and not with the number of chunks.
+    """
     failures = model.failures_per_year
     shocked = model.shocks_per_year * model.shock_share
     odds = (failures * model.repair_ms + shocked * model.departures.repair_ms) / YEAR_MS

@@ -220,13 +220,22 @@ class Mempool:
         return len(self._waiting.get(sender, ())) < (1 if self.recent.is_full else ACCOUNT_MOST // 2)
 
     def best(self, base_fee: int, without: Iterable[Address] = ()) -> list[bytes]:
-        """Select transactions for the next block, by their turns and in nonce order, excluding senders `without`."""
+        """Select transactions for the next block, by their turns and in nonce order, excluding senders `without`.
+
+        This merges the accounts' queues with a heap. The heap holds at most one turn of each account, its lowest nonce
+        that is not yet chosen, so nonces stay in order whatever their priorities are. An account whose transaction does
+        not fit drops out of this block, and the others go on filling it.
+
+        A claim of rewards can wait, unless an anchor is queued behind it. It fills a block only up to SUSTAINED_GAS,
+        except as the first transaction, since a large claim could otherwise never be included.
+        """
         chosen: list[bytes] = []
         room = BLOCK_BYTES
         gas = GAS_LIMIT
         skipped = set(without)
         turns = {sender: self._turns(sender, base_fee) for sender in self._accounts if sender not in skipped}
-        ready = [turn for of_sender in turns.values() if (turn := next(of_sender, None))]
+        first_turns = (next(of_sender, None) for of_sender in turns.values())
+        ready = [turn for turn in first_turns if turn is not None]
         heapify(ready)
         while ready:
             turn = heappop(ready)
@@ -238,7 +247,8 @@ class Mempool:
             chosen.append(data)
             room = room - len(data)
             gas = gas - transaction.gas
-            if following := next(turns[turn.sender], None):
+            following = next(turns[turn.sender], None)
+            if following is not None:
                 heappush(ready, following)
         return chosen
 

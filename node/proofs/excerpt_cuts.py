@@ -92,7 +92,12 @@ class StreamCuts:
         """The segment headers that the ranges need, but do not contain."""
 
     def ranges(self, since: int, until: int) -> list[tuple[int, int]]:
-        """Return the longest ranges of bytes that show nothing outside a period."""
+        """Return the longest ranges of bytes that show nothing outside a period.
+
+        The points come in the order of their bytes. A range opens at the first start within the period, and grows to
+        each end that is within it too. An event that refers to a time outside the period, or bytes that no head proves,
+        close it at its last such end, and the next start opens another. A range thus never contains either.
+        """
         stops = dict[int, int]()
         start = None
         for offset, kind, at in self._points(since, until):
@@ -223,7 +228,16 @@ class StreamCuts:
             yield from (_Point(offset, _Kind.EVENT, at) for at in set(times))
 
     def _fragment_edges(self, plain: bytes) -> Iterator[_Point]:
-        edges = [0]
+        """Yield the cut points of a chunk that has none of its own, from the edges of its fragments.
+
+        A cut between fragments seldom falls between the proof's blocks, so the excerpt also discloses the rest of the
+        block that it falls into. That rest belongs to neighbouring fragments, and may show a moment outside the period.
+        Each cut is therefore dated by the farthest fragment that has a byte in its block: a start by that fragment's
+        first time, and an end by its last.
+
+        No byte that is disclosed between a start and an end can then be dated outside their two times.
+        """
+        edges = [0]  # fragment i has the bytes from edges[i] to edges[i + 1]
         moofs = list[bytes]()
         for name, offset, size, body in boxes([plain], {b"moof"}):
             if name == b"moof":
@@ -233,11 +247,13 @@ class StreamCuts:
         times = [fragment_times(self._stream, moof) for moof in moofs]
         started = self._recording.opening.started
         for moof, start, stop in zip(moofs, edges, edges[1:], strict=False):
-            if self._stream is Stream.SOUND or split_fragment(moof)[2]:
-                earliest = bisect_right(edges, start - start % BLOCK_BYTES) - 1
+            if self._stream is Stream.SOUND or split_fragment(moof)[2]:  # video can start only at a keyframe
+                block_start = start - start % BLOCK_BYTES
+                earliest = bisect_right(edges, block_start) - 1
                 yield _Point(start, _Kind.START, started + times[earliest][0] - self._margin)
-            latest = bisect_left(edges, min(len(plain), stop + -stop % BLOCK_BYTES)) - 1
-            if latest < len(times):
+            block_end = min(len(plain), stop + -stop % BLOCK_BYTES)
+            latest = bisect_left(edges, block_end) - 1
+            if latest < len(times):  # otherwise the block ends with bytes whose time is unknown
                 yield _Point(stop, _Kind.END, started + times[latest][1] + self._margin + 1)
 
     def _has_header(self, start: int) -> bool:

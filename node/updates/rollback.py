@@ -42,14 +42,26 @@ def switch(versions: Versions, node: CheckedNode, wanted: str, number: int, now:
 
 
 def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
-    """Complete an unfinished version switch, if there is one, and roll back if the new version is unhealthy."""
-    while (trial := (state := versions.state()).trial) is not None:
+    """Complete an unfinished version switch, if there is one, and roll back if the new version is unhealthy.
+
+    Each round reads the stored trial, tries one version, and stores the outcome, so a crash between two rounds loses
+    nothing. A failed version is added to the trial and never tried again in it, so the loop ends.
+
+    A version that failed is marked as bad, so that later updates pass it over. A node that was offline does not show
+    that the version is at fault, so that counts only after OFFLINE_TRIES attempts.
+    """
+    while True:
+        state = versions.state()
+        trial = state.trial
+        if trial is None:
+            return
         known = [trial.wanted, *(version for version in state.proven if version != trial.wanted)]
         left = [version for version in known if version not in trial.failed and versions.has(version)]
         if not left:
             _give_up(versions, node, trial, now)
             return
-        if trouble := _try_version(versions, node, left[0], is_first=not trial.failed):
+        trouble = _try_version(versions, node, left[0], is_first=not trial.failed)
+        if trouble:
             failed = (*trial.failed, left[0])
             versions.store_state(
                 replace(state, trial=replace(trial, failed=failed, why=trial.why or trouble[:WHY_MAX]))

@@ -181,7 +181,12 @@ async def _adopt_files(
     storage: SessionStorage,
     rest: _RecoveryState,
 ) -> list[Wording]:
-    """Add the chunks that were sealed but not yet listed at the crash. Return any conflicts with signed heads."""
+    """Add the chunks that were sealed but not yet listed at the crash. Return any conflicts with signed heads.
+
+    A chunk's file is written before its record, so a crash can leave files that no record names. They are adopted
+    strictly in order, each continuing the listed chunks, until one is missing or the stream has ended. A file does not
+    contain its times and gaps, so those come from its journal if that is left. Otherwise the chunk is noted as untimed.
+    """
     wrong: list[Wording] = []
     while True:
         line = [chunk for chunk in rest.chunks if chunk.stream is stream]
@@ -324,6 +329,14 @@ async def _seal_rest(
     rest: _RecoveryState,
     now: Callable[[], Millis],
 ) -> None:
+    """Seal what a stream's journals hold beyond its listed chunks, and end the stream.
+
+    Every journal is read, also those of listed chunks, since a damaged one must be reported. Those beyond the listed
+    chunks are then sealed under their own indexes, with empty chunks in any holes.
+
+    Afterwards the new indexes have no hole, and the stream ends with a chunk that is marked as the last. Each chunk is
+    listed as soon as it is sealed, so that a recovery which crashes continues where it was.
+    """
     line = [chunk for chunk in rest.chunks if chunk.stream is stream]
     count = line[-1].index + 1 if line else 0
     if count > len(line):
@@ -331,7 +344,8 @@ async def _seal_rest(
     left: dict[int, journal.Recovered] = {}
     for _, index, file in journals:
         inspected = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
-        rest.unread += [file] if inspected.damage else []
+        if inspected.damage:
+            rest.unread.append(file)
         # A last chunk with no more than what the journal yields may be the work of an interrupted recovery.
         is_sealed = index < count and not (line[-1].index == index and line[-1].plain == len(inspected.data))
         rest.incidents += _journal_notes(
@@ -339,7 +353,12 @@ async def _seal_rest(
         )
         if index >= count and (inspected.data or inspected.gaps):
             left[index] = inspected
-    end = max(left, default=count if not (line and line[-1].flags & Flags.LAST) else -1)
+    if left:
+        end = max(left)
+    elif line and line[-1].flags & Flags.LAST:
+        return
+    else:
+        end = count  # an empty chunk carries the mark
     for index in range(count, end + 1):
         inspected = left.get(index) or journal.Recovered(stream, index, b"", rest.last, rest.last, (), ())
         rest.gaps += inspected.gaps

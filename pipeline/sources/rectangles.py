@@ -66,7 +66,13 @@ SCREEN: Final = Rect(0, 0, 1 << 15, 1 << 15)
 
 
 def paint(picture: Any, rects: Iterable[Rect]) -> None:
-    """Overwrite areas of an array of pixels with stripes, in place, so that none of the original pixels remain."""
+    """Overwrite areas of an array of pixels with stripes, in place, so that none of the original pixels remain.
+
+    The areas' upper and lower edges cut the picture into bands, within which every row is covered alike. A band's areas
+    are painted from left to right, each from where the previous one ended. The stripes are diagonal because each row
+    starts one pixel further into the pattern. That depends only on the pixel's place in the picture, so the stripes
+    stand still when an area moves, and cost the encoder nothing.
+    """
     height, width, pixel = picture.shape
     whole = Rect(0, 0, width, height)
     dark, light = (bytes((grey,)) * pixel * STRIPE for grey in _GREYS)
@@ -76,8 +82,10 @@ def paint(picture: Any, rects: Iterable[Rect]) -> None:
         painted = 0  # paint each pixel once, even if areas overlap
         for left, right in sorted((cut.left, cut.right) for cut in cuts if cut.top <= top and bottom <= cut.bottom):
             begin = max(left, painted)
-            length = (right - max(left, painted)) * pixel
-            for row in range(top, bottom) if length > 0 else ():
+            if right <= begin:
+                continue
+            length = (right - begin) * pixel
+            for row in range(top, bottom):
                 shift = (begin + row) % (2 * STRIPE) * pixel
                 picture[row, begin:right].data.cast("B")[:] = stripes[shift : shift + length]
-            painted = max(painted, right)
+            painted = right

@@ -158,7 +158,15 @@ class SoundClock:
         self._is_steady = late - self._soonest <= STEADY_JITTER and self._arrived - self._fell_at >= STEADY_FRAMES
 
     def place(self, count: int) -> tuple[int, int]:
-        """Return the first sample of the next `count`-frame fragment, and how many samples are missing before it."""
+        """Return the first sample of the next `count`-frame fragment, and how many samples are missing before it.
+
+        `_base` is the session time of the encoder's first sample. Frames can arrive late but never early, so the least
+        delay of the last 20 seconds is the best evidence of it. The base follows that by at most a millisecond for each
+        half second, which is far more than a sound card drifts and too little to hear. Only a difference beyond LEAP
+        moves it at once, and that leaves a gap.
+
+        A fragment never starts more than one such step before the end of the previous one.
+        """
         if self._soonest is not None:
             if self._base is None or abs(self._soonest - LATE - self._base) > LEAP:
                 self._lately.clear()

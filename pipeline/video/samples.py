@@ -168,12 +168,14 @@ class Samples:
         Browsers play audio samples back to back, whatever the table says, so the sound after a gap would come too
         early. For the same reason, `add` drops a frame if the sound would be late.
         """
-        missing = time - self.begins - self._lasted
+        missing = time - self.begins - self._lasted  # measured from the start, so that short gaps add up
         each = self._first_duration or self.durations[0]
         if self.silence and each and missing * MS > _GAP_MS * self.scale:
-            left = min((missing + each // 2) // each, -(-(time - self.ends) // each))
+            needed = (missing + each // 2) // each
+            fitting = -(-(time - self.ends) // each)  # each silent frame must start before the next real one
+            left = min(needed, fitting)
             while left > 0:
-                self.reserve(1)
+                self.reserve(1)  # a long gap may not fit into the table at once
                 count = min(left, SAMPLES_MAX - len(self.sizes))
                 left -= count
                 self._last = self.ends + (count - 1) * each
@@ -246,7 +248,12 @@ class Samples:
         return rescale(self.begins + sum(self.durations[:number]), self.scale, MS)
 
     def keep(self, first: int, until_ms: int) -> None:
-        """Keep only the samples from number `first` on that start before `until_ms`."""
+        """Keep only the samples from number `first` on that start before `until_ms`.
+
+        The table is a set of parallel columns, and of lists that refer to samples by number. The columns are sliced.
+        Each list is filtered and renumbered from `first`, and a chunk or a segment that began earlier then begins at
+        sample 0. Every kept sample still has its time, chunk and segment, and only the last one's duration may shrink.
+        """
         times = array("Q", accumulate(self.durations, initial=self.begins))
         after = max(first, min(len(self.sizes), bisect_left(times, until_ms * self.scale // MS)))
         self.begins, self._last = times[first], times[max(after, 1) - 1]
@@ -257,7 +264,7 @@ class Samples:
         self.keys = array("I", (number - first for number in self.keys if first <= number < after))
         if self.durations:
             self.durations[-1] = max(1, min(self.durations[-1], until_ms * self.scale // MS - self._last))
-        begun = bisect_right(self.chunks, first) - 1
+        begun = bisect_right(self.chunks, first) - 1  # the chunk that contains the first kept sample
         self.chunks = array(
             "I", (max(chunk, first) - first for chunk in self.chunks[begun:] if max(chunk, first) < after)
         )

@@ -120,9 +120,18 @@ def _runs(used: Mask | np.bool_, gap: int) -> list[tuple[int, int]]:
 
 
 def _groups(edges: Mask, rules: Mask, region: TextRegion) -> list[TextRegion]:
-    """Return the bounding boxes of the runs of edges that overlap from row to row. A run never crosses a rule."""
+    """Return the bounding boxes of the runs of edges that overlap from row to row. A run never crosses a rule.
+
+    This labels connected components, on runs instead of pixels, because there are far fewer. A run is the edges of one
+    row that are at most _WORD_GAP apart, which joins the letters and words of a line. A union-find structure then joins
+    each run with those that touch it in the row above.
+
+    The runs are sorted by row and column. The first run that can touch the current one therefore only moves forwards,
+    and the pass takes linear time.
+    """
     inside = np.s_[region.top : region.top + region.height, region.left : region.left + region.width]
     rows, columns = np.nonzero(edges[inside])
+    # The number of rule pixels to the left of each edge. It changes between two edges if a rule separates them.
     crossed = rules[inside].cumsum(axis=1, dtype=np.int32)[rows, columns]
     starts = np.flatnonzero(np.r_[True, (np.diff(rows) > 0) | (np.diff(columns) > _WORD_GAP) | (np.diff(crossed) > 0)])
     ends = np.r_[starts[1:], len(rows)] - 1
@@ -131,7 +140,7 @@ def _groups(edges: Mask, rules: Mask, region: TextRegion) -> list[TextRegion]:
 
     def root(number: int) -> int:
         while parents[number] != number:
-            parents[number] = parents[parents[number]]
+            parents[number] = parents[parents[number]]  # halving the path keeps later searches short
             number = parents[number]
         return number
 

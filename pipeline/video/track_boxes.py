@@ -98,10 +98,16 @@ def _edit(moov: bytes, start: int, end: int) -> int:
 
 
 def read_runs(moof: bytes, position: int, began: int, defaults: Defaults) -> Iterator[tuple[int, TrackRun, int]]:
-    """Yield each run of samples in a fragment, with its time and its offset in the stream."""
-    if (
-        moof[24:60] == EMPTY_FRAME[24:60] and moof[68:88] == EMPTY_FRAME[68:88]
-    ):  # fast path: written by pipeline.video.boxes
+    """Yield each run of samples in a fragment, with its time and its offset in the stream.
+
+    A fragment stores only what differs from the level above: a sample's values default to those of its `tfhd`, and
+    those to the track's. A run without an offset of its own follows the previous one. `at` and `time` are always those
+    of the next sample.
+
+    Lucid's own fragments have one sample at fixed offsets. They are nearly all that is ever read, so they skip the
+    parsing.
+    """
+    if moof[24:60] == EMPTY_FRAME[24:60] and moof[68:88] == EMPTY_FRAME[68:88]:  # all but the numbers of one frame
         (time,), (duration, size, flags) = _TIME.unpack_from(moof, 60), _ONE.unpack_from(moof, 88)
         yield time, TrackRun((duration,), (size,), (flags,), ()), position + len(EMPTY_FRAME)
         return
@@ -110,16 +116,18 @@ def read_runs(moof: bytes, position: int, began: int, defaults: Defaults) -> Ite
     for name, start, _ in _leaves(moof, 8, len(moof)):
         if name == b"tfhd":
             (flags,) = struct.unpack_from(">I", moof, start)
-            if flags & 1:
+            if flags & 1:  # base-data-offset-present
                 base = at = began + _TIME.unpack_from(moof, start + 8)[0]
-            given = [bit for bit in range(3) if flags & (8 << bit)]
-            values = struct.unpack_from(f">{len(given)}I", moof, start + 8 + 8 * (flags & 1) + 4 * (flags >> 1 & 1))
+            given = [bit for bit in range(3) if flags & (8 << bit)]  # in the order of the fields of Defaults
+            skipped = 8 * (flags & 1) + 4 * (flags >> 1 & 1)  # the base offset and the sample description's index
+            values = struct.unpack_from(f">{len(given)}I", moof, start + 8 + skipped)
             defaults = Defaults(*(dict(enumerate(defaults)) | dict(zip(given, values, strict=True))).values())
         elif name == b"tfdt":
             (time,) = struct.unpack_from(">Q" if moof[start] else ">I", moof, start + 4)
         elif name == b"trun":
             offset, run = _run(moof, start, defaults)
-            at = at if offset is None else base + offset
+            if offset is not None:
+                at = base + offset
             yield time, run, at
             time = time + sum(run.durations)
             at = at + sum(run.sizes)
@@ -130,7 +138,9 @@ def _run(moof: bytes, start: int, defaults: Defaults) -> tuple[int | None, Track
     flags, count = struct.unpack_from(">II", moof, start)
     if count > SAMPLES_MAX:
         raise MalformedVideoError(f"a fragment has too many samples ({count})")
+    # Bit 0 announces the data offset, and bit 2 other flags for the first sample, which is usually the keyframe.
     head = struct.unpack_from(f">{'i' * (flags & 1)}{'I' * (flags >> 2 & 1)}", moof, start + 8)
+    # Bits 8 to 11 say which of duration, size, flags and composition shift each sample has, in that order.
     given = [column for column in range(4) if flags & (0x100 << column)]
     values = struct.unpack_from(f">{count * len(given)}I", moof, start + 8 + 4 * len(head))
     columns = [*([default] * count for default in defaults), []]
@@ -138,5 +148,5 @@ def _run(moof: bytes, start: int, defaults: Defaults) -> tuple[int | None, Track
         columns[column] = list(values[number :: len(given)])
     if flags & 4 and count:
         columns[2][0] = head[-1]
-    shifts = [shift - (shift >> 31 << 32) for shift in columns[3]]
+    shifts = [shift - (shift >> 31 << 32) for shift in columns[3]]  # as signed 32-bit numbers
     return head[0] if flags & 1 else None, TrackRun(columns[0], columns[1], columns[2], shifts)

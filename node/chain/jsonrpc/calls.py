@@ -179,7 +179,13 @@ class Simulation:
         return ran.output
 
     def estimate(self, asked: SimulatedCall) -> int:
-        """Find the lowest gas limit at which a call succeeds, in about 15 runs. Raises RpcError if there is none."""
+        """Find the lowest gas limit at which a call succeeds, in about 15 runs. Raises RpcError if there is none.
+
+        The gas that a call has used is not enough as its limit, because refunds come only at the end and each nested
+        call holds back a part. So the limit doubles from there until the call succeeds, and a bisection follows, in
+        which `low` always fails and `high` always succeeds. The runs have a price of 0, so that the limit does not
+        change the sender's balance.
+        """
         if asked.to is None:
             raise RpcError(REFUSED, "this chain does not allow contract creation: specify a recipient")
         most = asked.gas
@@ -198,7 +204,10 @@ class Simulation:
             high = min(most, 2 * high)
         while low + 1 < high:
             middle = (low + high) // 2
-            low, high = (low, middle) if self.run(free, middle).fault is None else (middle, high)
+            if self.run(free, middle).fault is None:
+                high = middle
+            else:
+                low = middle
         return high
 
     def create_access_list(self, asked: SimulatedCall) -> tuple[AccessList, SimulatedCallResult]:

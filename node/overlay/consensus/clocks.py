@@ -217,7 +217,15 @@ class Clocks:
         return {peer: sample for peer, sample in self._samples.items() if peer in members}
 
     def _judge(self, now: Millis) -> None:
-        """Update the verdict, and tell the consensus whether it may propose and vote."""
+        """Update the verdict, and tell the consensus whether it may propose and vote.
+
+        Each sample is a vote on this node's clock, and the node votes for itself. A majority decides. In a tie, such as
+        between two members, a node signs if its clock was confirmed earlier, or if some member is ahead of it: the
+        clock that is behind does no lasting harm, so that one keeps the chain going.
+
+        The offset is the median of the winning side, or in a tie of the dissenters, so that no single peer chooses it.
+        A clock that was found to be ahead stays marked when the peers leave, or it would sign as soon as it was alone.
+        """
         samples = self._member_samples() or (self._samples if self._has_leapt(now) else {})
         offsets = {peer: sample.offset for peer, sample in samples.items()}
         self.samples = len(offsets)
@@ -234,9 +242,12 @@ class Clocks:
         else:
             self.verdict = ClockVerdict.TIED
             is_on_time = self._is_confirmed or max(self.dissenters.values()) > 0
-        self.offset = Millis(median_low(agreeing if margin > 0 else self.dissenters.values())) if offsets else None
-        if self.offset is not None:
-            self._is_known_ahead = not is_on_time and self.offset < (0 if margin else -UNCONFIRMED_LEAD_MS)
+        if offsets:
+            self.offset = Millis(median_low(agreeing if margin > 0 else self.dissenters.values()))
+            limit = 0 if margin else -UNCONFIRMED_LEAD_MS  # in a tie, the error may be the others'
+            self._is_known_ahead = not is_on_time and self.offset < limit
+        else:
+            self.offset = None
         self._participant.set_clock_status(is_on_time=is_on_time)
 
     def _may_sign_alone(self, now: Millis) -> bool:

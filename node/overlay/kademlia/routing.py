@@ -182,7 +182,13 @@ class Table:
             self._filled &= ~(1 << (index - 1))
 
     def closest(self, target: int, count: int) -> list[NodeId]:
-        """Return up to `count` contacts nearest to a point, nearest first."""
+        """Return up to `count` contacts nearest to a point, nearest first.
+
+        `_filled` has a bit for each bucket with contacts. A contact differs from us first in its bucket's bit. Where
+        the target differs from us too, that bit cancels, and the higher it is, the nearer the whole bucket. Where it
+        does not, the bit adds to the distance, so the lowest comes first. All contacts of a bucket are thus nearer than
+        all of the next one visited, and sorting within each is enough.
+        """
         nearer = self._filled & (target ^ self._me)
         farther = self._filled ^ nearer
         positions: list[int] = []
@@ -191,7 +197,7 @@ class Table:
             nearer ^= 1 << (index - 1)
             positions += sorted(self._buckets[index].live, key=target.__xor__)
         while farther and len(positions) < count:
-            index = (farther & -farther).bit_length()
+            index = (farther & -farther).bit_length()  # the lowest set bit, which the next line clears
             farther &= farther - 1
             positions += sorted(self._buckets[index].live, key=target.__xor__)
         nodes = self._nodes

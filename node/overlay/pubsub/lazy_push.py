@@ -181,7 +181,12 @@ class LazyPush:
             self._scores.on_offence(now, peer)
 
     def send_ihave(self, now: Millis, meshes: Meshes) -> list[Action]:
-        """Send IHAVE to some peers outside each mesh."""
+        """Send IHAVE to some peers outside each mesh.
+
+        An advertisement is the second chance for a message that the mesh has lost, so it goes to a random choice of
+        peers at each heartbeat for which the message is cached. Each peer is told only what it may lack, and nothing if
+        it wants none of that. Most peers lack the same messages, so the frames for each list are encoded once.
+        """
         limits = self._limits
         threshold = self._thresholds.gossip
         out: list[Action] = []
@@ -195,7 +200,9 @@ class LazyPush:
             if len(chosen) < limits.lazy:
                 chosen.extend(meshes.pick(list(mesh), limits.lazy - len(chosen)))
             newest = ids[: limits.advertised_max]
-            for_mesh = newest[: len(fresh.get(topic, ()))] if able and not has_losses else newest
+            for_mesh = newest
+            if able and not has_losses:  # the mesh has been sent these messages, so one reminder is enough
+                for_mesh = newest[: len(fresh.get(topic, ()))]
             frames: dict[tuple[bytes, ...], list[bytes]] = {}
             for peer in chosen:
                 missed = self._cache.possibly_missed(peer, for_mesh if peer in mesh else newest)

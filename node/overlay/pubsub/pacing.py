@@ -86,14 +86,19 @@ class Pacer:
         return []
 
     def flush(self, now: Millis) -> list[Outgoing]:
-        """Return the next batch, once the time from `due` has been reached."""
+        """Return the next batch, once the time from `due` has been reached.
+
+        Our own messages and forwarded ones each get `pace_bytes`, so that neither can starve the other. Each queue
+        leaves in order. Its first message goes even if it is larger than that, or it would block the queue for ever.
+        """
         self._window_end = now + self._limits.pace_ms
         self._frames = 0
         self._bytes = 0
         most = self._limits.pace_bytes
         released: list[Outgoing] = []
-        while self._ours and ((size := len(self._ours[0].raw)) <= most or not released):
-            if not self._budget.covers(now, size, self._allowed):
+        while self._ours:
+            size = len(self._ours[0].raw)
+            if (released and size > most) or not self._budget.covers(now, size, self._allowed):
                 break
             self._budget.charge(now, size, self._allowed)
             self._ours_bytes -= size
@@ -101,7 +106,10 @@ class Pacer:
             released.append(Outgoing(self._ours.popleft(), self._me))
         most = self._limits.pace_bytes
         first = True
-        while self._relays and ((size := len(self._relays[0].message.raw)) <= most or first):
+        while self._relays:
+            size = len(self._relays[0].message.raw)
+            if size > most and not first:
+                break
             self._relays_bytes -= size
             most -= size
             first = False

@@ -117,10 +117,21 @@ class Evictor:
         )
 
     def on_epoch(self, now: Millis) -> list[Action]:
-        """Delete the replicas that other nodes have taken over, and look for storage nodes for the remaining excess."""
+        """Delete the replicas that other nodes have taken over, and look for storage nodes for the remaining excess.
+
+        A handover takes several epochs, and each call moves every surplus replica on by a step. It is offered to a
+        successor. Once there is one, the holders without a recent proof are challenged. When enough of them have
+        passed, it is released. A receipt alone never releases a replica here, because its signer may have lost the copy
+        since.
+
+        The steps run in reverse, so that what is released is not offered again.
+        """
         fresh = now - self._limits.seen_ms
         is_leaving = self._me in self._register.policy.leaving
-        self._leaving_since = (self._leaving_since or now) if is_leaving else None
+        if not is_leaving:
+            self._leaving_since = None
+        elif not self._leaving_since:
+            self._leaving_since = now
         proved_since = max(fresh, self._leaving_since or fresh)
         # Two nodes that leave together must hear of each other first, or each would rely on the other's copy.
         is_announced = now - (self._leaving_since or now) >= self._limits.epoch_ms
@@ -132,7 +143,10 @@ class Evictor:
             return is_announced and has_lasting_copies(self._register, custody, proved_since=proved_since)
 
         actions = self._release_surplus(self.excess(), may_go)
-        self._excess_since = (self._excess_since or now) if self.excess().size else None
+        if not self.excess().size:
+            self._excess_since = None
+        elif not self._excess_since:
+            self._excess_since = now
         if now - (self._excess_since or now) >= _HANDOVER_EPOCHS * self._limits.epoch_ms:
             actions += self._remove_lapsed(self.excess())
         self._watch_more(now)

@@ -110,7 +110,15 @@ class Sweep:
         return [SetTimer(SWEEP, at)]
 
     def on_timer(self, now: Millis) -> list[Action]:
-        """Process the next batch of chunk records on disk."""
+        """Process the next batch of chunk records on disk.
+
+        Batches are spread evenly, at the higher of two rates. One reviews all records while the receipts of the past
+        era are still valid, but is capped, so that a large store does not keep the daemon busy. The other has no cap,
+        and completes a pass in three quarters of an era: every record is then reviewed in each era, even on a node that
+        is off for a quarter of the time.
+
+        Repairs start only while the queue of placements is under half full, which leaves room for new recordings.
+        """
         self._armed = None
         actions: list[Action] = []
         if self._hurried or now >= self._review_at:

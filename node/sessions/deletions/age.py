@@ -40,7 +40,15 @@ class SessionEnd(NamedTuple):
 
 
 def session_end(signed_manifest: bytes | None, written: bytes | None) -> SessionEnd | None:
-    """Return the end of a session from its two rows, or None if it is open or its manifest is malformed."""
+    """Return the end of a session from its two rows, or None if it is open or its manifest is malformed.
+
+    An end that is too early would delete a recording before its time, and one that is too late only keeps it longer. So
+    the latest of three candidates counts: the signed end, that end corrected by the listed changes of the clock, and
+    the time of the last record, less the delay that is normal for it.
+
+    The result is certain if a plausible clock stored that record, or if the list of changes is complete. It is not if
+    recovery wrote the manifest, or if the recorder stopped listing amounts.
+    """
     if signed_manifest is None:
         return None
     try:

@@ -26,6 +26,12 @@ JITTER_S: Final = 0.6
 """Delays that last less than this are treated as jitter, which is constant over Tor."""
 PROBE_S: Final = 30.0
 """Interval at which the window is briefly reduced in order to measure the base round trip."""
+START_GROWTH: Final = 1.5
+"""The window's growth in a round trip until a queue first shows. The delay shows it a round trip late, and doubling
+as TCP does would by then have queued twice as much ahead of the video.
+"""
+GROWTH_MAX: Final = 1.2
+"""The most that the window grows in a round trip afterwards, so that one lucky sample cannot build a long queue."""
 QUIET_S: Final = 60.0
 """A stream that is idle for this long counts as broken, because Tor does not report dead connections."""
 GOODBYE_S: Final = 2.0
@@ -60,19 +66,28 @@ class TransferSource(Protocol):
 
 
 class SendWindow:
-    """A delay-based send window: enough bytes in flight to fill the connection, but few enough to keep queues short."""
+    """A delay-based send window: enough bytes in flight to fill the connection, but few enough to keep queues short.
+
+    A full link delivers the window once in each round trip, so the window and the round trip grow in proportion.
+    Multiplying the window by (base + QUEUE_S) / (base + queue) therefore leads to a queue of QUEUE_S, at any rate. Each
+    acknowledgement applies its bytes' share of that factor, so the whole factor takes one round trip.
+
+    The window stays between two pieces, so that the link is busy while one is acknowledged, and IN_FLIGHT_MAX.
+    """
 
     def __init__(self, at: int) -> None:
         self.room = 2.0 * PIECE_BYTES
         self._at = at
-        self._begins = True
+        self._is_starting = True
         self._sent = deque[tuple[int, float]]()
+        """The end and the time of each piece in flight."""
         self._last = deque[float](maxlen=4)
-        self._lately = deque[tuple[float, float]]()
-        """Round trips: the last four, and (time, round trip) pairs that give the minimum over the last JITTER_S."""
-        self._best = 9e9
-        self._next_best = 9e9
-        self._looked = trio.current_time()
+        """The newest round trips. One slow piece among them does not end the start."""
+        self._recent = deque[tuple[float, float]]()
+        """Times and round trips of the last JITTER_S. Both ascend, so the first entry has the least round trip."""
+        self._base_before = self._base_now = 9e9
+        """The least round trips of the previous probe interval, and of this one."""
+        self._probed_at = trio.current_time()
 
     @property
     def in_flight(self) -> int:
@@ -89,26 +104,33 @@ class SendWindow:
             raise BadMessageError("the peer acknowledged data that was not sent")
         now = trio.current_time()
         is_full = self.in_flight + PIECE_BYTES > self.room
-        took = 0.0
-        come = end - self._at
+        acknowledged = end - self._at
         self._at = end
+        round_trip = 0.0
         while self._sent and self._sent[0][0] <= end:
-            took = now - self._sent.popleft()[1]
-        self._last.append(took)
-        while self._lately and self._lately[-1][1] >= took:
-            self._lately.pop()
-        self._lately.append((now, took))
-        while self._lately[0][0] < now - JITTER_S:
-            self._lately.popleft()
-        if now - self._looked > PROBE_S:  # our own queue hides the base round trip
-            self._best, self._next_best, self._looked, self.room = self._next_best, took, now, self.room / 2
-        self._next_best = min(self._next_best, took)
-        best = min(self._best, self._next_best)
-        waits = self._lately[0][1] - best
-        self._begins &= min(self._last) - best < QUEUE_S / 4
-        grows = 1.5 if self._begins else min(1.2, (best + QUEUE_S) / (best + waits))
-        if is_full or grows < 1:
-            self.room = max(2.0 * PIECE_BYTES, min(self.room + (grows - 1) * come, float(IN_FLIGHT_MAX)))
+            round_trip = now - self._sent.popleft()[1]
+        self._note_round_trip(now, round_trip)
+
+        base = min(self._base_before, self._base_now)
+        queue_s = self._recent[0][1] - base
+        self._is_starting &= min(self._last) - base < QUEUE_S / 4
+        towards_target = (base + QUEUE_S) / (base + queue_s)
+        growth = START_GROWTH if self._is_starting else min(GROWTH_MAX, towards_target)
+        if is_full or growth < 1:  # a window that the sender does not fill has not shown that it is too small
+            self.room = max(2.0 * PIECE_BYTES, min(self.room + (growth - 1) * acknowledged, float(IN_FLIGHT_MAX)))
+
+    def _note_round_trip(self, now: float, round_trip: float) -> None:
+        self._last.append(round_trip)
+        while self._recent and self._recent[-1][1] >= round_trip:  # these can never be the minimum again
+            self._recent.pop()
+        self._recent.append((now, round_trip))
+        while self._recent[0][0] < now - JITTER_S:
+            self._recent.popleft()
+        if now - self._probed_at > PROBE_S:  # our own queue hides the base round trip, so half of it must drain
+            self._base_before, self._base_now = self._base_now, round_trip
+            self._probed_at = now
+            self.room /= 2
+        self._base_now = min(self._base_now, round_trip)
 
 
 def parse_fields(message: SharingMessage, **kinds: type) -> dict[str, Any]:

@@ -72,7 +72,8 @@ class Pauses:
         # which the viewer holds back until the desktop has applied all earlier input.
         waited_s = inf if event.is_paste_key or event.kind in {"p", "u"} else now - stamp.arrived_at
         added_s = max(0.0, min(delay_s - self._delay_s, waited_s, ONE_WAIT_S))
-        self._delay_s, self._backlog_s = delay_s, self._backlog_s + added_s if delay_s > CAUGHT_UP_S else 0.0
+        self._delay_s = delay_s
+        self._backlog_s = self._backlog_s + added_s if delay_s > CAUGHT_UP_S else 0.0
         if event.kind == "m":
             self._movement = mark
         else:
@@ -99,7 +100,13 @@ class Pauses:
 
 
 def _kept(mark: _Mark, event: InputEvent, stamp: Stamp, *, is_hurried: bool) -> float:
-    """Return the part of the interval between two events that can carry meaning."""
+    """Return the part of the interval between two events that can carry meaning.
+
+    The cases go from the least meaning to the most. Fluent typing and a passing pointer have none, and that is where
+    delayed input catches up. A pause between characters that the guest has seen may lose its jitter. Any other pause is
+    kept nearly whole. A desktop that is far behind shortens it by up to a half, except after Escape, which a terminal
+    would join with the next key. The result never exceeds the interval that the guest made.
+    """
     interval, is_seen = stamp.time - mark.made_at, stamp.seen_at > mark.applied_at
     if mark.event.is_typing and event.is_typing and (is_seen or interval < TYPING_S):
         return 0.0 if interval < TYPING_S else interval - JITTER_S

@@ -234,11 +234,18 @@ class PortalInputInjector(InputInjector):
         return self._reached is not None
 
     def _reach(self, target: _StreamPixel, start: _StreamPixel | None) -> bool:
+        """Move the pointer to a pixel of a stream, and return whether the portal took every motion.
+
+        The portal has an absolute motion, which some desktops misplace, and a relative one, which all apply correctly
+        but which needs a known start. This takes the absolute motion as far as the desktop gets it right, and the
+        relative one for the rest. Plasma 5 is right on only one monitor, and GNOME only within a scaled monitor's
+        logical size. `start` is where the pointer is known to be, if anywhere.
+        """
         stream, x, y = target
         assert stream.rect is not None
         pixels = stream.rect.size
         width, height = stream.size or pixels
-        per_x, per_y = width / pixels[0], height / pixels[1]
+        per_x, per_y = width / pixels[0], height / pixels[1]  # logical units for each pixel
         jump = partial(self._notify, "NotifyPointerMotionAbsolute", "udd", stream.node)
         origin = self._portal.pointer_origin
         if origin and origin.node != stream.node:
@@ -255,9 +262,9 @@ class PortalInputInjector(InputInjector):
             if not jump(float(near.x), float(near.y)):
                 return False
             start = near
-        return start == target or self._notify(
-            "NotifyPointerMotion", "dd", (x - start.x) * per_x, (y - start.y) * per_y
-        )
+        if start == target:
+            return True
+        return self._notify("NotifyPointerMotion", "dd", (x - start.x) * per_x, (y - start.y) * per_y)
 
     def _reach_from(self, origin: PortalStream, x: float, y: float) -> bool:
         """Move the pointer to a logical position by way of another monitor's centre, which is no active corner."""

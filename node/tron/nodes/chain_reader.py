@@ -104,12 +104,23 @@ class ChainReader:
             return (error.oldest or solid).ref.number, False
 
     async def _search(self, time: Millis, solid: BlockAt) -> int:
-        """Approach a time from the newest block, so that no block much older than needed is requested."""
+        """Approach a time from the newest block, so that no block much older than needed is requested.
+
+        The first block at or after `time` is always above `below` and at most `high`, and each step narrows that.
+        Blocks come at nearly equal intervals, so interpolation needs a few requests where bisection would need 25.
+        There are two phases:
+
+        Until a block is too early, the search steps back by the spacing seen so far. From the sixth step on, the least
+        step doubles, so that an irregular chain cannot make it creep. Afterwards it interpolates between the two
+        bounds. Every third step bisects, which bounds the worst case, and so does every step while the lower bound is
+        pruned and has no time.
+        """
         high = solid
         low: BlockAt | None = None
         below = 0  # the highest block that is known to be too early, or to be pruned
         steps = 0
-        while (between := high.ref.number - below) > 1:
+        while high.ref.number - below > 1:
+            between = high.ref.number - below
             if not below:
                 # Stop 2 % short, because missed slots make the block later than the time suggests.
                 behind = solid.ref.number - high.ref.number
@@ -122,8 +133,10 @@ class ChainReader:
             steps += 1
             number = high.ref.number - min(max(back, 1), between - 1)
             block = await self._fetch(number)
-            if block is None or block[0].time < time:
-                below, low = number, block[0] if block else None
+            if block is None:
+                below, low = number, None
+            elif block[0].time < time:
+                below, low = number, block[0]
             elif block[0].time == time:
                 return number
             else:

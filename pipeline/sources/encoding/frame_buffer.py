@@ -152,27 +152,38 @@ class FrameBuffer:
         return [self._in_video(band) for band in cells.bands(chosen)]
 
     def _replace(self, block: Rect, new: Pixels) -> None:
-        """Copy and convert a rectangle of cells."""
+        """Copy and convert a rectangle of cells.
+
+        A large change is first classified, to save work here and in the encoder. A smooth one is cheap to encode. If it
+        has scrolled, the converted pixels are moved, and only the rest is converted. `unconverted` is what still needs
+        converting, and `unpredicted` what the encoder will not find in its previous frame, which alone counts towards
+        softening.
+
+        Afterwards the frame shows the new pixels in every cell of the block, except for detail in cells that are marked
+        soft.
+        """
         part = cells.in_pixels(block).within(self._whole).slices
-        left = unknown = [block]
+        unconverted = unpredicted = [block]
         if math.prod(block.size) >= _LARGE_CELLS:
             difference = Difference(new[part], self.pixels[part])
+            shift = 0 if difference.is_smooth else difference.scrolled_by()
             if difference.is_smooth:
                 self._smooth += int(np.count_nonzero(self._changed[block.slices]))
-                unknown = []
-            elif shift := difference.scrolled_by():
+                unpredicted = []
+            elif shift:
                 self._scrolled = max(self._scrolled, abs(shift))
                 has_soft = self.soft.any()  # soft cells must move as they are, or the encoder finds nothing
                 is_near = abs(shift) <= FAR_PIXELS
-                if is_moved := (is_near if has_soft else not shift % 2):  # two rows share their colour
-                    left = self._scroll(block, new, shift)
+                is_moved = is_near if has_soft else not shift % 2  # two rows share their colour
+                if is_moved:
+                    unconverted = self._scroll(block, new, shift)
                     self.soft[block.slices] = has_soft
                 if is_near:
-                    unknown = left if is_moved else []
-        for band in unknown:
+                    unpredicted = unconverted if is_moved else []
+        for band in unpredicted:
             self._new[band.slices] |= self._changed[band.slices]
         self.pixels[part] = new[part]
-        for band in left:
+        for band in unconverted:
             self._convert(band)
 
     def _scroll(self, block: Rect, new: Pixels, shift: int) -> list[Rect]:

@@ -77,6 +77,10 @@ class SegmentEncoder:
         """Encode and send the frame buffer as of time `at`. Return False if no frame was necessary.
 
         `rate` is the bytes per second of the slowest link that the frames must not block, or 0 if it is congested.
+
+        The screen's own changes always go out at once, softened if they would block the link. Sharpening and then tiles
+        share what the link can spare since the previous frame, so that the echo of a key never waits long behind
+        either.
         """
         rate = inf if Flag.LAST in flags else rate  # a recording ends sharp
         self.buffer.soften_if_larger(rate * softening.SHARP_S or softening.CONGESTED_BYTES)
@@ -85,8 +89,11 @@ class SegmentEncoder:
         changed, rects = changes.cells, changes.rects
         self._changed_at = at if rects else self._changed_at
         spare = rate * softening.SPARE_SHARE * min(max(at - self._encoded_at, self._interval_ms), STILL_MS) / 1000
-        if self.buffer.soft.any() and (sharpened := self.buffer.sharpen(spare, changed & (Flag.LAST not in flags))):
-            rects, spare = [*rects, *sharpened], 0
+        if self.buffer.soft.any():
+            moving = changed & (Flag.LAST not in flags)  # sharpening these would be undone by their next change
+            sharpened = self.buffer.sharpen(spare, moving)
+            if sharpened:
+                rects, spare = [*rects, *sharpened], 0
         self._sharpener.budget = self._budget._replace(size=int(min(self._budget.size, max(spare, TILES_BYTES_MIN))))
         self._changed_since_key |= changed
         key = self.is_fresh or Flag.KEY in flags or (not only_with_tiles and self._is_keyframe_due(at))

@@ -148,7 +148,15 @@ class Sharpener:
         return matching & missing
 
     def _take_images(self) -> tuple[TileImage, ...]:
-        """Encode as many pending cells as the budget allows, those without a visible tile first."""
+        """Encode as many pending cells as the budget allows, those without a visible tile first.
+
+        The size is known only after encoding, so the number of cells is guessed from the last size of a cell. A result
+        of up to 1.5 times the budget is accepted, because encoding again costs more than it saves. A larger one
+        corrects the guess, and the list shrinks by at least a third, down to one cell.
+
+        A cell that compresses like noise leaves the pending ones without an image, or a photograph would be tried in
+        every frame.
+        """
         if not self._pending.any():
             return ()
         order = np.concatenate([np.flatnonzero(self._pending & part) for part in (~self._shown, self._shown)])

@@ -59,7 +59,12 @@ class Throttle:
         self.limit = RateLimit(fps)
 
     def account(self, begun: int, ended: int, frames: int) -> bool:
-        """Note a period of work, in ms, and its number of frames. Return whether `limit` has changed."""
+        """Note a period of work, in ms, and its number of frames. Return whether `limit` has changed.
+
+        An overloaded window halves the rate that was really achieved, since halving a limit that was not reached would
+        change nothing. A relaxed one doubles the limit. Doubling a load below RELAXED_PERCENT stays well below
+        BUSY_PERCENT, so the rate does not swing between two values. The lowest of the limits applies, with its reason.
+        """
         self._busy_ms += ended - begun
         self._frames += frames
         if (elapsed := ended - self._since) < WINDOW_MS:
