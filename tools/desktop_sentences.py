@@ -78,6 +78,7 @@ DESKTOP_SENTENCES: Final = (
     "only a guest of this desktop may do that",
     "only a guest of this desktop may do that, and not an observer",
     "the desktop's owner has not allowed this ({right})",
+    *("keyboard", "mouse", "paste", "copy", "upload", "download", "sound"),
     "the owner has not allowed remote interaction in the desktop's dialog",
     "the owner has not allowed clipboard access in the desktop's dialog",
     "a single window is shared view-only, because keys would follow the focus into unrecorded windows",

@@ -88,7 +88,7 @@ async def test_question_is_asked_in_one_place_at_a_time(tmp_path, monkeypatch):
         await calls.expect((1, "allow"))
 
         desktop.note_page_focus(True)
-        desktop.show(asking(2, "Confirm?", choices=CONFIRMATION))
+        desktop.show(DesktopView((), Question(2, "Confirm?", CONFIRMATION, is_in_web_ui=False), ""))
         await expect(1, "answer")
         await busctl("call", *SERVER, "org.dunstproject.cmd0", "NotificationCloseAll")
         await expect(0, "allow")

@@ -54,7 +54,8 @@ async def check_keys_of_input_methods(guest, kind):
         await window.xdotool("key", "Hangul", "Shift_L", "shift+space")
     else:  # Tor Browser's preferences hide Shift, and where a key without a name is
         await window.xdotool("key", "Hangul")
-        await window.until("$('note').innerText.includes('Look for it in the Keys panel')")
+        await window.xdotool("key", "Return")  # it must not enter a line that lacks the key
+        await window.continue_input("look for it in the Keys panel")
         await window.click("#keys")
         for number in (5, 1, 2):
             await window.page.run("document.getElementById('method-keys').scrollIntoView()")

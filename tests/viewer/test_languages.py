@@ -120,6 +120,7 @@ def test_a_missing_translation_stays_english_and_values_stay_as_they_are():
 def test_a_sentence_of_the_desktop_is_translated_or_marked_as_english():
     sentences = {
         "there is no video: the screen is locked": "es gibt kein Video: der Bildschirm ist gesperrt",
+        "the desktop's owner has not allowed this (mouse)": "der Eigentümer des Desktops hat das nicht erlaubt (Maus)",
         "there is no video: a new cause": "es gibt kein Video: \ufdd0a new cause\ufdd1",
         "the policy of this desktop does not allow a file named the screen is locked": (
             "die Richtlinie dieses Desktops erlaubt keine Datei namens the screen is locked"

@@ -26,6 +26,8 @@ class Confirmation(NamedTuple):
     number: int
     text: str
     code: str
+    is_relayed: bool = False
+    """Whether the web UI has caused it, and therefore shows it."""
 
 
 class Confirmations(Generic[T]):
@@ -39,7 +41,7 @@ class Confirmations(Generic[T]):
         self._count = self._unconfirmed = 0
         self._deadline = 0.0
 
-    async def open(self, order: T, text: str) -> Confirmation:
+    async def open(self, order: T, text: str, *, is_relayed: bool = False) -> Confirmation:
         """Suspend guests' input and ask the owner to confirm a command. An earlier prompt counts as declined."""
         async with self._lock:
             self.pending = None
@@ -50,7 +52,8 @@ class Confirmations(Generic[T]):
             # Each failure adds a digit, so all guesses together succeed about once in 9,000 sessions.
             digits = CODE_DIGITS + min(self._unconfirmed, 2 * CODE_DIGITS)
             self._count, self._unconfirmed = self._count + 1, self._unconfirmed + 1
-            self.pending = Confirmation(self._count, text, f"{secrets.randbelow(10**digits):0{digits}}")
+            code = f"{secrets.randbelow(10**digits):0{digits}}"
+            self.pending = Confirmation(self._count, text, code, is_relayed)
             self._order, self._deadline = order, trio.current_time() + DIALOG_S
             self._desktop.suspend(is_confirming=True)
             return self.pending

@@ -175,7 +175,8 @@ class HostCommandHandler:
         ):
             if order.do == "admit" or order.only:  # the answer must be for this guest, whoever arrives meanwhile
                 order = order._replace(node=self._addressee(order).node.hex())
-            question = await self.confirmations.open(order._replace(interactive=False), self._question(order))
+            text = self._question(order)
+            question = await self.confirmations.open(order._replace(interactive=False), text, is_relayed=is_relayed)
             return {"confirmation": {"text": question.text, "code": question.code}}
         if order.do == "confirm":
             if (confirmed := self.confirmations.answer(order.code)) is None:

@@ -232,7 +232,7 @@ class OwnerView:
     def _question(self) -> Question | None:
         """Return the open confirmation, or else the next question once no guest can press its buttons unnoticed."""
         if (pending := self._orders.confirmations.pending) is not None:
-            return Question(pending.number, f"Confirm: {pending.text}", CONFIRMATION)
+            return Question(pending.number, f"Confirm: {pending.text}", CONFIRMATION, is_in_web_ui=pending.is_relayed)
         subject = self._subject()
         if subject is None or self._subject_to_block_for() not in {None, self._blocking}:
             return None

@@ -16,7 +16,6 @@ import trio
 from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
 from node.sharing.indicator.notification import RECORDING_TITLE, TITLE, Announcements, announce_end, notify
 from node.sharing.indicator.view import (
-    CONFIRMATION,
     Action,
     Decision,
     DesktopView,
@@ -101,9 +100,8 @@ class OwnerDesktop:
 
     @property
     def _is_on_page(self) -> bool:
-        """The page shows all questions of guests, but only those confirmations that it has caused itself."""
         question = self._view.question
-        return self._page_has_focus and question is not None and question.choices != CONFIRMATION
+        return self._page_has_focus and question is not None and question.is_in_web_ui
 
     def _ask_anew(self) -> None:
         self._is_unanswerable = False

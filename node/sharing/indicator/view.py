@@ -48,6 +48,8 @@ class Question(NamedTuple):
     choices: Choices
     blocks_input: bool = False
     """Whether guests wait for the answer. Dismissing the notification then answers "deny"."""
+    is_in_web_ui: bool = True
+    """Whether Live now shows it. That has all questions of guests, but only the confirmations that it has caused."""
 
 
 class ChatView(NamedTuple):

@@ -7,6 +7,7 @@ import { keyboardField } from "../dom.ts"
 import { _ } from "../language/catalogue.ts"
 import { notify, showHint } from "../notices.ts"
 import { act } from "./actions.ts"
+import { sequence } from "./delivery.ts"
 import { focusKeyboard, isForDesktop } from "./focus.ts"
 import { heldModifiers, IS_APPLE, isAnyLatched, isCommandCtrl, releaseLatched, tap, withLatched } from "./modifiers.ts"
 import { emptyField, hasUnsentText, postponeEmptying, settleText, showComposition, takeChange } from "./typed-text.ts"
@@ -46,7 +47,7 @@ const US_SYMBOLS: Record<string, string> = {
 }
 
 const HIDDEN_ALT = _("That key was not sent. Tor Browser hides Alt from pages, so press Alt in the Keys panel first.")
-const UNNAMED = _("That key was not sent, because the browser does not say which it is. Look for it in the Keys panel.")
+const UNNAMED = _("your browser did not say which key you pressed; look for it in the Keys panel")
 
 /** The character whose key is down, until its text arrives. With Alt, Tor Browser reports the plain key and no text. */
 let awaited = ""
@@ -106,7 +107,7 @@ function onKeyDown(event: KeyboardEvent): void {
   if (isAlone(event, held) && (wasTapping || !event.repeat)) tap.key = event.key
   if (event.isComposing || SILENT_KEYS.includes(key)) return
   if (key === "Unidentified") {
-    // It may be a modifier, such as the fifth level of a layout, so it is reported only if nothing follows it.
+    // It may be a modifier, such as the fifth level of a layout, so it stops the input only if nothing follows it.
     if (event.keyCode !== PROCESSED) tap.key = key
     return
   }
@@ -131,7 +132,7 @@ function onKeyUp(event: KeyboardEvent): void {
   }
   const tapped = event.key === tap.key ? tap.key : ""
   tap.key = ""
-  if (tapped === "Unidentified") notify(UNNAMED)
+  if (tapped === "Unidentified") sequence.interrupt(UNNAMED)
   const [key] = TAPS[tapped] ?? []
   if (key) {
     event.preventDefault() // Alt would move the focus to the browser's menu

@@ -2,8 +2,8 @@
 import { desktopEntries, fill, language } from "./catalogue.ts"
 import { markAsEnglish } from "./english-parts.ts"
 
-/** The placeholder that stands for another message. The others stand for names and numbers, which stay as they are. */
-const NESTED = "reason"
+/** The placeholders that stand for other listed texts. The rest stand for names and numbers, which stay as they are. */
+const NESTED = ["reason", "right"]
 
 function patternOf(english: string): RegExp {
   const literal = english.replace(/[$()*+.?[\\\]^|]/g, "\\$&")
@@ -19,7 +19,7 @@ export function received(message: string): string {
     const match = pattern.exec(message)
     if (!match) continue
     const values = { ...match.groups }
-    if (values[NESTED]) values[NESTED] = received(values[NESTED])
+    for (const name of NESTED) if (values[name]) values[name] = received(values[name])
     return fill(translation, values)
   }
   return markAsEnglish(message)
