@@ -1,10 +1,10 @@
-"""The programs of docs/reference/treasury.md, as that page prints them."""
+"""The programs of docs/internals/formats/chain.md, as that page prints them."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-PAGE = (ROOT / "docs/reference/treasury.md").read_text()
+PAGE = (ROOT / "docs/internals/formats/chain.md").read_text()
 
 
 def write_program(name: str, folder: Path) -> str:

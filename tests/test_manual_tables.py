@@ -23,7 +23,10 @@ from node.network_spec.timeline import calendar_of
 from node.overlay.machine import Channel
 
 ROOT = Path(__file__).parent.parent
-PROTOCOL = (ROOT / "docs/internals/protocol.md").read_text()
+PROTOCOL = "\n".join(
+    page.read_text()
+    for page in (ROOT / "docs/internals/protocol.md", *sorted(ROOT.glob("docs/internals/protocol/*.md")))
+)
 ARCHITECTURE = (ROOT / "docs/internals/architecture.md").read_text()
 STANDALONE = "pipeline/proofs/lucid_check.py"
 """The independent checker is no part of the architecture."""

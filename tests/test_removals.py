@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parent.parent
-LIST = ROOT / "docs/reference/storage.md"
+LIST = ROOT / "docs/internals/formats/storage.md"
 PLACES = {
     "Chunks and metadata archives": (
         "sessions/deletions/deletion:_commit_deletion",

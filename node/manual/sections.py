@@ -154,7 +154,7 @@ PAGES: Final = _by_name(
         "reference/viewer.md#the-viewer": "/remote/connect",
         "reference/access.md#in-the-web-ui": "/access",
         "reference/keys.md#export-and-test": "/keys",
-        "reference/backups.md#destinations-in-the-web-ui": "/backups, /settings/backups",
+        "reference/backups.md#automatic-backups": "/backups, /settings/backups",
         "reference/recovery.md#restore-a-backup": "/setup/restore",
         "reference/recovery.md#trial-restores": "/backups/restore",
         "reference/storage.md#several-sessions": "/selection",
