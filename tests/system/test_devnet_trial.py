@@ -38,7 +38,8 @@ node = 1
 at = "87s"
 for_ms = "2s"
 """
-PARTITION = re.search(r"(?s)```toml\n(.*?)```", (ROOT / "docs/reference/simulator.md").read_text())[1]
+MANUAL = (ROOT / "docs/reference/simulator.md").read_text()
+PARTITION = re.search(r"(?s)```toml\n(.*?)```", MANUAL.partition("# Go from a simulation to a testnet\n")[2])[1]
 CUT_S = 90
 RECONNECT_TOLERANCE_S = 60
 """The largest difference in the longest wait. A dial that began during the cut takes up to 45 s to fail."""
