@@ -29,7 +29,7 @@ class Search(StrEnum):
     WIDE = "me=umh:merange=64:partitions=none"
     """Finds scrolling by up to about WIDE_PIXELS."""
     FAR = "me=umh:merange=128:partitions=none"
-    THOROUGH = "me=umh:merange=96:partitions=p8x8"
+    THOROUGH = "me=umh:merange=128:partitions=p8x8"
     """Finds scrolling by up to FAR_PIXELS, and letters that the screen already shows (see thorough_search.py)."""
 
 

@@ -2,7 +2,7 @@
 
 Text repeats its letters. If the encoder may split a macroblock in four and look far, it finds many of the quarters
 elsewhere in the previous frame. A scrolled line or a new page then takes about 40 % fewer bytes at the same quality.
-The search costs about 14 µs for each new cell, so it has a budget, which a playing video cannot exceed.
+The search costs about 20 µs for each new cell, so it has a budget, which a playing video cannot exceed.
 """
 
 from typing import Final
@@ -13,7 +13,7 @@ from pipeline.sources.encoding.frame_buffer import Changes
 CELLS_AT_ONCE: Final = 9_000
 """A new page at 1920×1080."""
 CELLS_PER_MS: Final = 6
-"""Enough for scrolling by 40 lines a second at 1920 pixels, and less than a tenth of a core."""
+"""Enough for scrolling by 40 lines a second at 1920 pixels, and about an eighth of a core."""
 
 
 class ThoroughSearch:
