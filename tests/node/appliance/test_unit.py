@@ -28,7 +28,7 @@ pytestmark = pytest.mark.component
 
 SYSTEMD = Path("/lib/systemd/systemd")
 EXPOSURE = {Reach.NONE: 8, Reach.LOOPBACK: 16, Reach.INTERNET: 17}
-"""In tenths. docs/reference/install.md has the scores of systemd 252, and explains the remaining exposure."""
+"""In tenths. docs/internals/operation.md has the scores of systemd 252, and explains the remaining exposure."""
 
 
 @pytest.fixture(scope="module", autouse=True)
