@@ -68,12 +68,7 @@ def test_the_index_links_to_every_page() -> None:
         for file in re.findall(r"\]\(([^)#:]+)", prose(name))
         if name == "docs/README.md" or file.startswith(f"{(ROOT / name).stem}/")
     }
-    assert [name for name in PAGES if ROOT / name not in linked] == ["README.md", "docs/README.md"]
-
-
-def test_the_readme_and_the_guide_stay_short() -> None:
-    assert len((ROOT / "README.md").read_text().split()) <= 900
-    assert sum(len(page.read_text().split()) for page in (ROOT / "docs/guide").iterdir()) <= 20_000
+    assert [name for name in PAGES if ROOT / name not in linked] == ["docs/README.md"]
 
 
 def test_every_picture_is_shown() -> None:

@@ -203,7 +203,9 @@ def define_backup(parser: CommandParser) -> None:
         logged(backup, action=lambda args: "backup" if args.init else None),
         "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. "
         "Without --to, it goes to backup.to and every added destination, except the disks that are away. "
-        "Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
+        "Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete. "
+        "With --json, `can_unplug` says whether the disk can be unplugged, and several destinations add the fields "
+        "`destinations`, `failed` and `skipped`.",
         examples=["lucid-node backup --to /media/disk/lucid"],
     )
     add_destination_options(parser, "--to")

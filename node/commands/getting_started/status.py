@@ -483,7 +483,8 @@ def define_status(parser: CommandParser) -> None:
     parser.describe(
         not_logged(status),
         "Begins with one sentence: that all is well, or the worst problem with its remedy. "
-        "If the node is not running, shows the state on disk and exits with 3. A damaged network file gives 2.",
+        "If the node is not running, shows the state on disk and exits with 3. A damaged network file gives 2. "
+        "With --json, `backup_checks` has each destination's last check and its coverage.",
         examples=["lucid-node status", "lucid-node status --json"],
     )
     parser.add_argument(

@@ -201,7 +201,8 @@ def define_delete(parser: CommandParser) -> None:
         "Permanently deletes the recording, audit trail, label, notes and bookmarks of the sessions that you name or "
         "that match every filter, also in backups, and prints what remains. The signed records can still be "
         "verified, and the deletion is itself a signed record. To delete old sessions automatically, set `retention` "
-        "under [store] in config.toml. Exits with 1 if a session is on legal hold or you do not confirm.",
+        "under [store] in config.toml. Exits with 1 if a session is on legal hold or you do not confirm. With --json, "
+        "an entry of `remains` has `versioned` if a bucket keeps old versions.",
         examples=['lucid-node delete last --reason "requested by the customer"'],
     )
     parser.add_argument("session", metavar="SESSION", nargs="*", help=SESSION_HELP)
