@@ -35,6 +35,7 @@ COMPUTED = {
     ("check_portal.py", "codes.get(type(error), 'portal.bus')"): dict.fromkeys(
         ("portal.bus", "portal.missing", "portal.backend"), False
     ),
+    ("doctor.py", "finding['code']"): {},  # the daemon's own findings, which it has sent as JSON
     ("check_network.py", "code"): {"tor.control": True, "tor.socks": True},
     ("check_tron.py", "f'tron.{requirement}'"): {f"tron.{requirement}": False for requirement in REQUIREMENTS},
     ("services.py", "f'tron.{requirement}'"): {f"tron.{requirement}": False for requirement in REQUIREMENTS},
