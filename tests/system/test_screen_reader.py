@@ -31,6 +31,7 @@ pytestmark = [pytest.mark.system, pytest.mark.long]
 
 GUEST, OWNER = 0, 1
 NOTIFICATION_SERVER = "/usr/lib/mate-notification-daemon/mate-notification-daemon"
+KEY_ECHOES = {"tab ", "left shift "}
 LICENSE = Path(__file__).parents[2] / "LICENSE"
 SCROLLS = f'while :; do while read -r line; do echo "$line"; sleep 0.1; done < {LICENSE}; done'
 
@@ -64,7 +65,9 @@ class Speech:
         for _ in range(40):
             self._heard = len(self.sentences)
             await xdotool(display, "key", key)
-            await awaited("a word of Orca", lambda: len(self.sentences) > self._heard)
+            with within(lambda: f"Orca has named no control after {self.sentences}"):
+                while not {*self.sentences[self._heard :]} - KEY_ECHOES:
+                    await trio.sleep(0.1)
             await trio.sleep(0.3)
             if self.has_said(words):
                 return
@@ -149,6 +152,8 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
         await speech.says("Admit ")
 
         await owner.page.show(f"http://127.0.0.1:{port}/remote")
+        await speech.says("Live now · Lucid")
+        await owner.xdotool("key", "F6")  # from the address bar to the page
         await speech.tab_to(owner.display, "Admit with control push button")
         assert "control" not in find_indicator(shared).buttons
         await owner.xdotool("key", "Return")
@@ -171,7 +176,7 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
         assert arrived == composed.partition("0")[2]
         # On a busy machine Firefox and ibus lose a letter before any page gets it (test_input_methods.py).
         damaged = (Counter(TEXT * ROUNDS) - Counter(arrived)).total()
-        print(f"{damaged} of 512 syllables were damaged in the browser")
+        print(f"{damaged} syllables were damaged in the browser")
         assert damaged <= 12
 
         await speech.tab_to(owner.display, "Keyboard")
@@ -189,3 +194,4 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
         await owner.xdotool("key", "Return")
         await speech.says("The recording has ended.")
         assert await sharing.wait() == 0
+        assert [sentence for sentence in speech.sentences if "not responding" in sentence] == []

@@ -4,7 +4,7 @@
   const main = document.getElementById("main"), away = document.getElementById("away"), waits = document.getElementById("waits")
   const kinds = main.dataset.live.split(" ").filter(Boolean), about = main.dataset.about
   const SETTLE_MS = 400, RETRY_MS = 2000, HIDDEN_MS = 15000, POLL_MS = 2000
-  let stream = null, title = document.title, waiting = 0, busy = false, due = false, isOut = false, moved = 0, origin = []
+  let stream = null, title = document.title, waiting = 0, busy = false, due = false, isOut = false, hasFailed = false, moved = 0, origin = []
 
   const say = (place, text) => { if (place.textContent !== text) place.textContent = text }
 
@@ -136,11 +136,14 @@
       if (answer) render(await answer.text())
       await countRequests()
       say(away, "")
+      hasFailed = false
     } catch {
-      say(away, isOut ? away.dataset.out : away.dataset.says)
+      // Firefox aborts the requests of a page that is being left, which a screen reader would announce as an outage.
+      if (isOut || hasFailed) say(away, isOut ? away.dataset.out : away.dataset.says)
+      hasFailed = true
       due = !isOut
     }
-    setTimeout(() => { busy = false; if (due) { due = false; refresh() } }, away.textContent ? RETRY_MS : Math.max(SETTLE_MS, Date.now() - began))
+    setTimeout(() => { busy = false; if (due) { due = false; refresh() } }, hasFailed ? RETRY_MS : Math.max(SETTLE_MS, Date.now() - began))
   }
 
   // While this page has the focus it asks the guests' questions, and the desktop does not.
