@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from consensus.replicas.placement import REPLICAS
-from consensus.time_units import HOUR_MS
+from consensus.time_units import HOUR_MS, MINUTE_MS
 from netsim.__main__ import BROKE, main
 from netsim.consensus.scenarios import stage as agreement_stage
 from netsim.engine.checks import judge
@@ -18,7 +18,7 @@ from netsim.peers.setup import stage as overlay_stage
 from netsim.replicas.census import Census, quantiles
 from netsim.replicas.durability import DurabilityStage, stage
 from netsim.results.run import Run
-from netsim.scenarios import MINUTE, named, recipe
+from netsim.scenarios import named, recipe
 
 pytestmark = pytest.mark.component
 
@@ -150,7 +150,7 @@ def test_downtime_and_disk_failures_reduce_replicas_without_data_loss() -> None:
 
 def test_nodes_restarting_twice_a_day_still_replace_departed_node() -> None:
     restarts = [
-        Crash(node, (30 + 12 * turn) * HOUR_MS + node * HOUR_MS // 3, MINUTE)
+        Crash(node, (30 + 12 * turn) * HOUR_MS + node * HOUR_MS // 3, MINUTE_MS)
         for turn in range(12)
         for node in range(NODES)
         if node != 3
