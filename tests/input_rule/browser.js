@@ -57,7 +57,7 @@ function advance(until) {
 
 const globals = {
   document: Object.assign(getElementById("document"), { getElementById, body: new FakeElement() }),
-  navigator: { platform: "Linux", clipboard: Object.assign(getElementById("system-clipboard"), { onclipboardchange: null }) },
+  navigator: { languages: ["en"], platform: "Linux", clipboard: Object.assign(getElementById("system-clipboard"), { onclipboardchange: null }) },
   location: { pathname: "/" },
   performance: { now: () => now },
   addEventListener: getElementById("window").addEventListener,
