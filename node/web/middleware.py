@@ -58,19 +58,33 @@ class SecurityMiddleware:
             await self.app(scope, receive, send)
             return
 
+        headers = Request(scope).headers
+        has_unread_body = "transfer-encoding" in headers or headers.get("content-length", "0") != "0"
+
+        async def read() -> Message:
+            nonlocal has_unread_body
+            message = await receive()
+            has_unread_body &= message.get("more_body", False)
+            return message
+
         async def answer(message: Message) -> None:
             if message["type"] == "http.response.start":
+                added = [*HEADERS]
+                # The server closes a connection whose body is still on its way. A client that is not told so
+                # sends its next request there, and loses it.
+                if has_unread_body and scope.get("http_version") != "2":
+                    added.append((b"connection", b"close"))
                 own = {name for name, _ in message.get("headers", [])}
                 message["headers"] = [
                     *message.get("headers", []),
-                    *(header for header in HEADERS if header[0] not in own),
+                    *(header for header in added if header[0] not in own),
                 ]
             await send(message)
 
         if (refusal := _refusal(Request(scope))) is not None:
-            await refusal(scope, receive, answer)
+            await refusal(scope, read, answer)
             return
-        await self.app(scope, _as_declared(receive, int(Request(scope).headers.get("content-length", "0"))), answer)
+        await self.app(scope, _as_declared(read, int(headers.get("content-length", "0"))), answer)
 
 
 def is_upload(request: Request) -> bool:

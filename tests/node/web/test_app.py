@@ -88,6 +88,16 @@ async def test_security_headers_host_check_and_request_limits(tmp_path: Path) ->
         assert (await client.post("/login", content=b"name=\xff")).status_code in {400, 403}
 
 
+async def test_answer_that_precedes_the_body_announces_the_end_of_the_connection(tmp_path: Path) -> None:
+    async with served(tmp_path) as (client, _, _):
+        unread = await client.request("GET", "/login", data={"text": "no route reads this"})
+        read = await client.post("/login", data={"name": "nobody", "passphrase": "wrong", "code": "1"})
+        without_body = await client.get("/login")
+    assert unread.headers.get("connection") == "close"
+    assert "connection" not in read.headers
+    assert "connection" not in without_body.headers
+
+
 async def test_token_grants_only_its_scopes(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         reads, operates, pays = (bearer(accounts, scope) for scope in (Scope.READ_SESSIONS, Scope.OPERATE, Scope.PAY))
