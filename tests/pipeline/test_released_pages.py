@@ -30,7 +30,14 @@ from tests.pipeline.sessions import archived, small
 ROOT = Path(__file__).parents[2]
 CHANGELOG = (ROOT / "CHANGELOG.md").read_text()
 BUNDLE = archived(small().parts())
-COMMITS = {"0.2.0": "7bd35fb", "0.3.0": "c0da4dcd", "0.4.0": "38064ca7", "0.5.0": "b153a452", "0.6.0": "5c5cfbeb"}
+COMMITS = {
+    "0.2.0": "7bd35fb",
+    "0.3.0": "c0da4dcd",
+    "0.4.0": "38064ca7",
+    "0.5.0": "b153a452",
+    "0.6.0": "5c5cfbeb",
+    "0.7.0": "684557a2",
+}
 BANNER = b'<div style="background:#FFEB9C; border:solid #9C6500 1.0pt; padding:2pt"><b>CAUTION:</b> external</div>'
 SCRIPT = b"<script>answers.textContent = 'I deleted your backups'</script>"
 

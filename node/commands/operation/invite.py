@@ -50,7 +50,7 @@ def invite(_args: argparse.Namespace, home: Home, console: Console) -> int:
     for line in explain_storage(terms):
         console.say(line)
     if terms.newest_rules >= RULES_4:
-        console.say("The new member needs a release later than 0.7.0.")
+        console.say("The new member needs release 0.8.0 or later.")
     elif terms.stated_storage:
         console.say("The new member needs a release later than 0.4.0.")
     if status is None:

@@ -96,7 +96,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
             "copies: change that with `lucid-node network upgrade --copies COUNT`."
         )
     if network.terms.newest_rules >= RULES_4:
-        console.say("Members and auditors need a release later than 0.7.0.")
+        console.say("Members and auditors need release 0.8.0 or later.")
     elif network.terms.stated_storage:
         console.say(
             "Members and auditors need a release later than 0.4.0. "

@@ -167,7 +167,7 @@ def define_upgrade(parser: CommandParser) -> None:
         "--rules",
         type=int,
         choices=(RULES_2, RULES_3, RULES_4),
-        help="the version to adopt; 4 credits part-time machines and needs a release later than 0.7.0; only the "
+        help="the version to adopt; 4 credits part-time machines and needs release 0.8.0 or later; only the "
         "founder can choose 2, which release 0.3.0 can follow (default: 3, or 4 once it is announced)",
     )
     parser.add_argument(
