@@ -18,6 +18,11 @@ NORMAL: Final = 1
 CRITICAL: Final = 2
 """The urgency at which a notification stays open and is shown under Do Not Disturb."""
 REPLY_S: Final = 10.0
+SERVER_START_S: Final = 0.5
+"""How long a server that has just started gets to register with the accessibility bus, which takes two round trips.
+
+It accepts notifications before that, but a screen reader never learns of them. MATE's server exits whenever it is idle.
+"""
 
 
 class _BusCallError(LucidError):
@@ -55,9 +60,18 @@ async def call_bus(bus: Any, message: Any, on_other: Callable[[Any], None] = lam
     return reply
 
 
-async def server_capabilities(bus: Any) -> list[str]:
-    """Return the optional features of the notification server. Raises one of BUS_FAILURES."""
-    return list((await call_bus(bus, new_method_call(SERVER, "GetCapabilities"))).body[0])
+async def reach_server(bus: Any, on_other: Callable[[Any], None] = lambda _message: None) -> Any:
+    """Have the server started if necessary, and return its reply to GetCapabilities. Raises one of BUS_FAILURES."""
+    (was_running,) = (await call_bus(bus, message_bus.NameHasOwner(SERVICE), on_other)).body
+    reply = await call_bus(bus, new_method_call(SERVER, "GetCapabilities"), on_other)
+    if not was_running:
+        await trio.sleep(SERVER_START_S)
+    return reply
+
+
+async def server_capabilities(bus: Any, on_other: Callable[[Any], None] = lambda _message: None) -> list[str]:
+    """Return the optional features of the notification server, once it is ready. Raises one of BUS_FAILURES."""
+    return list((await reach_server(bus, on_other)).body[0])
 
 
 async def listen_to_server(bus: Any) -> None:
@@ -139,7 +153,7 @@ class NotificationTray:
             await bus.aclose()
 
     async def _update(self, new: Sequence[Notification], on_click: Callable[[str], None] | None) -> None:
-        features = await call_bus(self._bus, new_method_call(SERVER, "GetCapabilities"), self._handle)
+        features = await reach_server(self._bus, self._handle)
         self._unread = merge_unread(self._unread, new)
         wanted = most_important(self._unread, new)
         for each, (reply, _) in list(self._open.items()):

@@ -1,5 +1,6 @@
 """An owner with Orca and no mouse admits a guest, who types Korean in Firefox on a slow link, and revokes a right."""
 
+import json
 import os
 import re
 import signal
@@ -13,7 +14,9 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
+from node.alerts import notification_bus
 from node.home.data_directory import Home
+from node.sharing.indicator.notification import Announcements
 from node.virtual_desktops.x_server import virtual_display
 from node.web.accounts import Accounts
 from pipeline.child import child
@@ -115,6 +118,32 @@ async def desktop_with_orca(folder, monkeypatch):
             await speech.says("Screen reader on")
             yield window, speech
             nursery.cancel_scope.cancel()
+
+
+async def process_of(name, *options):
+    bus = "org.freedesktop.DBus", "/org/freedesktop/DBus", "org.freedesktop.DBus"
+    reply = await busctl(*options, "call", *bus, "GetConnectionUnixProcessID", "s", name)
+    return json.loads(reply)["data"][0] if reply else None
+
+
+async def test_orca_reads_the_notification_for_which_the_server_starts(folder, monkeypatch):
+    monkeypatch.setattr(notification_bus, "SERVER_START_S", 10 * notification_bus.SERVER_START_S)  # for a busy machine
+    async with desktop_with_orca(folder / "owner", monkeypatch) as (_, speech), trio.open_nursery() as nursery:
+        address = json.loads(await busctl("call", "org.a11y.Bus", "/org/a11y/bus", "org.a11y.Bus", "GetAddress"))
+        registry = await process_of("org.a11y.atspi.Registry", f"--address={address['data'][0]}")
+        announcements = Announcements(on_stop=lambda: None)
+        nursery.start_soon(announcements.show)
+        for text in ("The first start.", "A start after the server has exited."):
+            os.kill(registry, signal.SIGSTOP)  # it is busy until just after the server has started
+            announcements.add("news", "Lucid", text)
+            server = await awaited("the server", lambda: process_of(SERVER[0]))
+            await trio.sleep(0.1)
+            os.kill(registry, signal.SIGCONT)
+            await speech.says(text)
+            os.kill(server, signal.SIGTERM)
+            while await process_of(SERVER[0]):
+                await trio.sleep(0.05)
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.timeout(1200)

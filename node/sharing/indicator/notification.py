@@ -8,6 +8,7 @@ import trio
 
 from node.alerts.notification_bus import (
     BUS_FAILURES,
+    SERVER_START_S,
     call_bus,
     close_notification,
     connect_bus,
@@ -61,14 +62,13 @@ class Announcements:
 
     async def _show_on(self, bus: Any) -> None:
         await listen_to_server(bus)
-        capabilities = await server_capabilities(bus)
         try:
             while True:
                 if not self._waiting:
                     with trio.CancelScope() as self._idle:
                         while True:
                             self._on_signal(await bus.receive())
-                await trio.lowlevel.checkpoint()
+                capabilities = await server_capabilities(bus, self._on_signal)  # it may have exited since the last
                 topic = next(iter(self._waiting))
                 title, text = self._waiting.pop(topic)
                 if topic in self._shown:  # Orca reads a new notification, but not one whose text is replaced
@@ -88,7 +88,7 @@ class Announcements:
 
 async def announce_end(title: str, text: str) -> None:
     """Show a notification that outlasts the session. It works while the task is cancelled, and gives up soon."""
-    with trio.move_on_after(CLEANUP_S, shield=True), suppress(*BUS_FAILURES):
+    with trio.move_on_after(SERVER_START_S + CLEANUP_S, shield=True), suppress(*BUS_FAILURES):
         if (bus := await connect_bus()) is not None:
             async with bus:
                 await call_bus(bus, _news(title, text, await server_capabilities(bus)))
