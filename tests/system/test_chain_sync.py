@@ -126,7 +126,9 @@ async def test_conflicting_histories_stop_a_node_until_an_invitation_decides(net
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", ["38064ca7", "b153a452", "5c5cfbeb"], ids=["0.4.0", "0.5.0", "0.6.0"])
+@pytest.mark.parametrize(
+    "commit", ["38064ca7", "b153a452", "5c5cfbeb", "684557a2"], ids=["0.4.0", "0.5.0", "0.6.0", "0.7.0"]
+)
 async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_finalises(network, commit):
     released = check_out_program(commit, network.folder / "release")
     homes = Homes(network.folder, programs=dict.fromkeys((0, 1, 3), released), patience_s=600)
@@ -164,6 +166,20 @@ async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_
         await run(number, "extract", "last", "--out", str(restored))
         assert restored.read_bytes() == recording
 
+    async def deliver_to(archive, number):
+        (drop := network.folder / f"drop{archive}").mkdir()
+        own_key, its_key = [(await run(each, "archive", "status"))["key"] for each in (number, archive)]
+        await run(number, "archive", "add", its_key, "--to", str(drop))
+        await run(archive, "archive", "accept", "workstation", own_key, "--from", str(drop))
+        session = (await run(number, "record", "--input", str(network.folder / "input")))["session"]
+        await run(number, "archive", "send")
+        await run(archive, "archive", "collect")
+        await run(number, "archive", "send")
+        rows = {row["session"]: row for row in (await run(number, "sessions"))["sessions"]}
+        assert rows[session]["archives"] == {"archive": "delivered"}
+        await run(archive, "extract", session, "--out", f"{drop}.out")
+        assert drop.with_suffix(".out").read_bytes() == recording
+
     for number in range(4):
         await run(number, "init", "--insecure-plaintext-keys", "--quota-gb", "1")
         chain = "" if number in homes.programs else "[chain]\nreplay_max = 10\n"
@@ -196,6 +212,9 @@ async def test_network_with_an_earlier_release_is_joined_in_both_directions_and_
             assert (finality["rules"], finality["quorum"]) == (3, 2)
             await restore_from(0, 2)
             await restore_from(2, 0)
+            if commit == "684557a2":  # the first release with archives
+                await deliver_to(0, 2)
+                await deliver_to(2, 0)
     for auditor, bundle in ((1, of_checkout), (4, of_release)):  # neither has the blocks with the anchor
         verdict = await run(auditor, "verify", bundle, "--network", file)
         assert (verdict["valid"], verdict["anchored"]) == (True, "final")
