@@ -2,7 +2,8 @@
 
 They are scripts written against that release, so they notice changes of behaviour that no list of names can. Many also
 use internal names or compare sentences, which may change. Each failure must therefore be fixed, or explained in
-differences/COMMIT.txt. The exit code is 1 if one is not.
+differences/COMMIT.txt. The exit code is 1 if one is not. differences/COMMIT.sed can adapt the tests to internal names
+that have changed, so that they reach their assertions.
 """
 
 import argparse
@@ -41,6 +42,10 @@ def assemble(release):
     extract("HEAD", ".", *(f":!{path}" for path in FROM_RELEASE))
     extract(release, *FROM_RELEASE)
     (FOLDER / ".venv").symlink_to(ROOT / ".venv")
+    (FOLDER / ".run").mkdir()
+    (FOLDER / ".run/mongodb").symlink_to(ROOT / ".run/mongodb")
+    if (renames := DIFFERENCES / f"{release}.sed").exists():
+        subprocess.run(["sed", "-E", "-i", "-f", renames, *FOLDER.glob("tests/**/*.py")], check=True)
 
 
 def interface_tests():
