@@ -173,6 +173,7 @@ class TreasuryWatchFeature:
             now,
             client,
             self._due,
+            lambda: requests.is_behind,
         )
         self._treasury.register(context.control)
 

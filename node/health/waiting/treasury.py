@@ -70,7 +70,7 @@ def treasury_items(home: Home, now: Millis) -> Iterator[WaitingItem]:
     if replaced := [*_replaced_items(view, roles)]:
         yield from replaced
     elif not any(passed.get("changes_signers") for passed in files.values()):
-        yield from _signer_items(roles)
+        yield from _signer_items(roles, is_behind=view is not None and view.get("is_behind", False))
     if view is not None:
         yield from _role_items(home, view, roles, now)
     for name, passed in files.items():
@@ -198,7 +198,7 @@ def _replaced_items(view: TreasuryView | None, roles: _Roles) -> Iterator[Waitin
         yield waiting_item(WaitingCode.SIGNERS_REPLACED, key.hex(), message)
 
 
-def _signer_items(roles: _Roles) -> Iterator[WaitingItem]:
+def _signer_items(roles: _Roles, *, is_behind: bool) -> Iterator[WaitingItem]:
     dismissed = [signer for signer in roles.on_tron if signer not in roles.elected]
     new = [signer for signer in roles.elected if signer not in roles.on_tron]
     parts = [f"{format_account(signer, roles.names)} is not elected but has a key to it" for signer in dismissed]
@@ -207,7 +207,13 @@ def _signer_items(roles: _Roles) -> Iterator[WaitingItem]:
         return
     message = f"the treasury on TRON differs from the vote: {', and '.join(parts)}"
     subject = " ".join(sorted(signer.hex() for signer in roles.elected))
-    if roles.may_be(roles.on_tron):
+    if is_behind:  # following an outdated vote would put back a signer whom the members have voted out
+        message = (
+            "the treasury on TRON differs from the last vote that this node knows, but its chain is behind: "
+            "change no signers until it has caught up"
+        )
+        yield waiting_item(WaitingCode.SIGNERS_PENDING, subject, message)
+    elif roles.may_be(roles.on_tron):
         message += ". Two of its current signers must sign the change; unless another has sent you its file"
         yield waiting_item(WaitingCode.CHANGE_SIGNERS, subject, message, "lucid-node wallet signers --out change.json")
     else:

@@ -161,7 +161,9 @@ class SignatureExchange:
                 finally:
                     with trio.CancelScope(shield=True), trio.move_on_after(1):
                         await stream.aclose()
-            except (PeerUnreachableError, PeerRejectedError) as error:
+            except PeerRejectedError as error:
+                return f"the node cannot take the batch, usually because it has no TRON nodes of its own: {error}"
+            except PeerUnreachableError as error:
                 return f"the node is unreachable and will be retried: {error}"
             if reply != YES:
                 words = rest[: 4 * REASON_CHARS_MAX].decode(errors="replace")

@@ -46,6 +46,7 @@ class TreasuryWatcher:
     _now: Callable[[], Millis]
     _tron: Tron | None
     _due: DueWatcher | None
+    _is_behind: Callable[[], bool]
     _checking: trio.Lock = field(default_factory=trio.Lock, init=False)
 
     def register(self, control: ControlServer) -> None:
@@ -68,6 +69,7 @@ class TreasuryWatcher:
         """Store and return the view. What TRON does not answer stays as it was. Raises CommandError."""
         async with self._checking:
             treasury = format_address(self._payouts.treasury)
+            is_behind = self._is_behind()  # before the vote is read, because the chain may catch up meanwhile
             view: TreasuryView = {
                 "treasury": treasury,
                 "accounts": [*map(format_address, self._accounts)],
@@ -76,6 +78,8 @@ class TreasuryWatcher:
                 "tron": None,
                 "problem": "no TRON node is configured" if self._tron is None else "TRON did not answer in time",
             }
+            if is_behind:
+                view["is_behind"] = True
             before = await trio.to_thread.run_sync(read_view, self._home)
             if before is not None and before["treasury"] == treasury:
                 view["compliance"], view["tron"] = before["compliance"], before["tron"]

@@ -53,6 +53,7 @@ class TreasuryView(TypedDict):
     treasury: str
     accounts: Annotated[list[str], "This node's accounts, the current one first."]
     elected: list[str]
+    is_behind: NotRequired[Annotated[bool, "Whether this node's chain is too old to show the latest vote."]]
     compliance: str
     tron: Annotated[TronView | None, "Null if TRON has never answered."]
     problem: Annotated[str | None, "Why TRON could not be asked this time."]

@@ -99,10 +99,10 @@ class Club:
         await self.node.tron.send(signed)
         await self.node.outbox.wait_all([(raw,)])
 
-    async def look(self, home):
+    async def look(self, home, *, is_behind=False):
         """Check the treasury as a node does that knows nothing but the chain, and return its to-do list."""
         tools = self.elected, self.elections, constant, partial(constant, FeeRule(0, {})), wall_ms
-        await TreasuryWatcher(home, self.payouts, [ANN], *tools, self.node.tron, None).check()
+        await TreasuryWatcher(home, self.payouts, [ANN], *tools, self.node.tron, None, lambda: is_behind).check()
         return [item for item in treasury_items(home, wall_ms()) if item["code"] != "signers.no_tron"]
 
     async def present(self):
@@ -150,6 +150,16 @@ async def test_signers_replace_a_key_and_are_led_to_elect_its_successor(club, tm
     club.votes.append([ANN, BOB, NEW])
     assert await club.look(club.homes[0]) == []
     await club.run(0, "wallet signers")
+
+
+async def test_restored_node_is_not_told_to_undo_a_vote_that_it_has_yet_to_fetch(club):
+    club.votes.append([*club.payouts.signers[:2], NEW])
+    await club.run(0, "wallet signers --out change.json", 1)
+    await club.carry_out("change.json")
+    club.votes.pop()
+    (item,) = await club.look(club.homes[1], is_behind=True)
+    assert (item["code"], item["command"]) == ("signers.pending", None)
+    assert "its chain is behind" in item["message"]
 
 
 async def test_removed_key_returns_only_with_its_name_and_date_even_after_later_votes(club):

@@ -103,6 +103,16 @@ async def test_untrusted_peer_is_refused_before_it_can_send_a_batch(tmp_path: Pa
         nursery.cancel_scope.cancel()
 
 
+async def test_connected_node_that_takes_no_batches_is_not_called_unreachable(tmp_path: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        stage = Stage(tmp_path, SocketRig(nursery))
+        one, other = await stage.home(1, SIGNERS[0]), await stage.rig.node(2)
+        stage.registry.append((other.id, address_of(SIGNERS[1])))
+        (problem,) = (await one.give(FILE)).values()
+        assert "no TRON nodes of its own" in problem
+        nursery.cancel_scope.cancel()
+
+
 async def test_offline_node_gets_the_batch_later_and_garbage_is_not_stored(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         stage = Stage(tmp_path, SocketRig(nursery))
