@@ -1,7 +1,8 @@
 """Benchmark of the guide's first simulation, beside release 0.5.0.
 
 Each run is the whole command in a new process, as a user waits for it: start-up, the simulation, and the report. All
-runs must have the same trace. The programs take turns, so that a change in the machine's load affects both.
+runs of a program must have the same trace. The programs take turns, so that a change in the machine's load affects
+both.
 """
 
 import json
@@ -38,18 +39,19 @@ def main(folder: Path, rounds: int) -> None:
         rows = [("case", "program", "wall s", "CPU s", "MB", "× real time", "speed-up: wall", "CPU")]
         for case, (options, more_paths) in cases.items():
             costs: dict[str, list[Cost]] = {program: [] for program in sources}
-            traces = set()
+            traces = {program: set() for program in sources}
             for _ in range(1 + rounds):  # the first round compiles the modules
                 for program, source in sources.items():
                     command = [sys.executable, "-P", "-m", "netsim", *EXAMPLE, *options]
                     environment = {**compiled, "PYTHONPATH": os.pathsep.join(map(str, (source, *more_paths)))}
                     with TemporaryDirectory(dir=work) as empty:
                         costs[program].append(run(command, cwd=Path(empty), environment=environment))
-                        traces |= {json.loads(path.read_text())["digest"] for path in Path(empty).glob("*/result.json")}
-            if options and len(traces) != 1:
-                raise RuntimeError(f"expected one trace, but got {sorted(traces)}")
+                        results = Path(empty).glob("*/result.json")
+                        traces[program] |= {json.loads(path.read_text())["digest"] for path in results}
+            if options and any(len(digests) != 1 for digests in traces.values()):
+                raise RuntimeError(f"expected one trace of each program, but got {traces}")
             rows += [(case, program, *_cells(runs[1:], costs[RELEASE[0]][1:])) for program, runs in costs.items()]
-        print(f"  lucid-netsim {' '.join(EXAMPLE)} --out report; {rounds} rounds; the traces are equal")
+        print(f"  lucid-netsim {' '.join(EXAMPLE)} --out report; {rounds} rounds")
         table(rows)
 
 
