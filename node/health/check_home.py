@@ -43,7 +43,7 @@ from node.store.reading import StoreDamagedError, has_store, read_only
 from node.store.repair_history import describe_failing_disk
 from node.text.console import format_count, shell_word, size
 from node.upkeep.problems import OVERDUE
-from node.wallet.passphrases import VAULT_FROM_BACKUP
+from node.wallet.passphrases import VAULT_FROM_BACKUP, missing_vault_advice
 from node.wallet.tpm import unseal
 from node.wallet.vault import needs_passphrase
 from pipeline.clock import wall_ms
@@ -123,10 +123,7 @@ def vault_file(home: Home) -> Generator[Finding, None, bool | None]:
     try:
         return needs_passphrase(home.vault.read_bytes())
     except FileNotFoundError:
-        advice = "create one with `lucid-node init`, or restore yours with `lucid-node keys import FILE`"
-        if home.redo.exists():  # new keys would decrypt none of its sessions
-            advice = f"restore it from your key export with `lucid-node keys import FILE`, {VAULT_FROM_BACKUP}"
-        message = home.interrupted_restore() or f"there is no key vault at {home.vault}: {advice}"
+        message = home.interrupted_restore() or f"there is no key vault at {home.vault}: {missing_vault_advice(home)}"
         yield Finding("vault.missing", message, stops=True)
     except OSError as error:
         yield Finding("vault.unreadable", f"cannot read {home.vault} ({reason(error)}): check its owner", stops=True)
@@ -148,7 +145,7 @@ def vault(home: Home) -> Iterator[Finding]:
         yield Finding("vault.outdated", KEYS_MISSING)
     if not has_passphrase:
         remedy = "set a passphrase with `lucid-node keys change-passphrase`"
-        yield Finding("vault.plaintext", f"the keys are stored unencrypted: {remedy}")
+        yield Finding("vault.plaintext", f"the keys are stored unencrypted, and backups leave them out: {remedy}")
     elif recovery.is_only_here(recovery.GENERATED):
         yield Finding(
             "vault.unsaved",

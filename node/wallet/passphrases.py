@@ -206,15 +206,19 @@ def _disable_core_dumps() -> None:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 
+def missing_vault_advice(home: Home) -> str:
+    """Return the remedy for a data directory without a vault."""
+    if home.redo.exists():  # new keys would decrypt none of its sessions
+        return f"restore it from your key export with `lucid-node keys import FILE`, {VAULT_FROM_BACKUP}"
+    return "create one with `lucid-node init`, or restore yours with `lucid-node keys import FILE`"
+
+
 def vault_bytes(home: Home) -> bytes:
     """Return the contents of the vault file. Raises UnavailableError."""
     try:
         return home.vault.read_bytes()
     except FileNotFoundError:
-        raise UnavailableError(
-            f"{home.path} has no key vault: `lucid-node init` creates one, "
-            f"and `lucid-node keys import FILE` restores one, {VAULT_FROM_BACKUP}"
-        ) from None
+        raise UnavailableError(f"{home.path} has no key vault: {missing_vault_advice(home)}") from None
     except OSError as error:
         raise UnavailableError(
             f"{home.vault} cannot be read ({reason(error)}): check its owner and permissions"

@@ -122,7 +122,7 @@ _REVOCABLE: Final = (
     _Revocable("archives and workstations", _archive_links, "`lucid-node archive remove NAME`"),
     _Revocable("paired devices", _paired_devices, "check `lucid-node pair devices`, and `lucid-node pair remove NAME`"),
     _Revocable("onion address", _onion_address, "`lucid-node onion rotate --emergency`"),
-    _Revocable("backup destinations", _destinations, "`lucid-node backup retire NAME`"),
+    _Revocable("backup destinations", _destinations, "if you had retired one, `lucid-node backup retire NAME`"),
     _Revocable("settings", _settings, "change them under Settings, or in config.toml"),
     _Revocable("sharing policies", _policies, "change them on the Policies page"),
 )

@@ -29,7 +29,7 @@ from node.backup_destinations.manage import add_destination
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.registry import all_destinations, key_at, remember_destination
 from node.commands.backups.destinations import define_destinations, define_rename, define_retire
-from node.commands.backups.output import progress_reporter, report_same_disk
+from node.commands.backups.output import progress_reporter, report_missing_keys, report_same_disk
 from node.commands.backups.reminders import offer_login_start
 from node.commands.backups.restore import define_add_sessions, define_replace_original, define_restore
 from node.commands.backups.selection import (
@@ -181,6 +181,7 @@ def _report_backup(home: Home, console: Console, made: BackupResult, warnings: S
             "add --chunks to include them."
         )
     same_disk = not made.destination.is_bucket and report_same_disk(home, DirectoryObjectStore(Path(location)), console)
+    report_missing_keys(home, console)
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
     if made.destination.is_retired:

@@ -16,7 +16,7 @@ from node.backup.storage.vaults import OpenedSeries
 from node.backup_destinations.paths import BackupPaths
 from node.backup_destinations.repository import SnapshotSeries
 from node.commands import date_options
-from node.commands.backups.output import count_sessions, progress_reporter, report_same_disk
+from node.commands.backups.output import count_sessions, progress_reporter, report_missing_keys, report_same_disk
 from node.commands.backups.selection import (
     Report,
     add_destination_options,
@@ -134,6 +134,7 @@ def check_backup(
     if check["percent"] is not None:
         console.say(f"Coverage: {describe_coverage(check['percent'])}.")
     same_disk = report_same_disk(home, store, console)
+    report_missing_keys(home, console)
     fields = {"place": store.title, "ok": not drill.faults, "same_disk": same_disk, "check": check, **asdict(drill)}
     return NO if drill.faults else DONE, fields
 

@@ -108,7 +108,11 @@ def _problems(result: RestoreResult) -> Iterator[tuple[int, str]]:
     """Yield each reason why the restore is not complete, with its exit code."""
     later = "Run this command again when more of the network is online."
     if not result["connected"]:
-        yield UNAVAILABLE, "This node has not reached any other node: `lucid-node doctor` shows why."
+        sentence = (
+            "This node has not reached any other node: `lucid-node doctor` shows why. If members are online, "
+            "ask one for an invitation, and run `lucid-node network join INVITATION`."
+        )
+        yield UNAVAILABLE, sentence
     lost = result.get("pages_lost", 0)
     if unfetched := result["pages_missing"] - lost:
         yield UNAVAILABLE, f"Could not fetch {format_count(unfetched, 'page')} of your session index. {later}"

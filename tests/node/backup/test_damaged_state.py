@@ -94,6 +94,21 @@ def test_remedy_for_the_vault_includes_the_backup(machine, damage):
     machine.record()
     damage(machine.home.vault)
     assert "restore a backup" in next(vault_file(machine.home)).message
+    assert "lucid-node init" not in machine.run("extract", "last", "--out", machine.path / "out").stderr
+
+
+def test_backup_and_its_check_say_that_keys_without_a_passphrase_are_left_out(machine, capsys, tmp_path):
+    def printed(*words):
+        capsys.readouterr()
+        assert main(["--home", str(machine.path), *map(str, words)]) == 0
+        return capsys.readouterr().out
+
+    machine.record()
+    for command in (("backup", *machine.to), ("backup", "check", *machine.to)):
+        assert "a restore needs a key export" in printed(*command)
+    (phrase := tmp_path / "phrase").write_text("correct horse battery")
+    printed("keys", "change-passphrase", "--new-passphrase-file", phrase)
+    assert "key export" not in printed("backup", *machine.to, "--passphrase-file", phrase)
 
 
 def test_remedy_for_an_onion_key_includes_the_backup(machine):
