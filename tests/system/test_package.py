@@ -53,13 +53,14 @@ THIS_SUITE = [suite for suite, python in PYTHONS.items() if python == MINOR]
 SUDO = ("env", "HOME=/home/root", f"SUDO_USER={USER}")
 DISK = "/var/lib/second-disk"
 BACKUPS = "/var/lib/backup-disk/lucid"
+DROP = "/var/lib/drop"
 VOLUNTEERS_MACHINE = f"""{_OVER_USR}{LOGIND}
 rm -f {NFT}  # from the overlay: the container shares the host's network, so it must not load a firewall
 cp -r /etc/systemd/system/lucid-access.service.d /etc/systemd/system/lucid-node.service.d
 mkdir {DISK} && mount -t tmpfs -o size=40g,mode=755 disk {DISK}
 install -d -m 700 -o {USER} -g {USER} {DISK}/replicas
 mkdir {Path(BACKUPS).parent} && mount -t tmpfs -o size=40g,mode=755 disk {Path(BACKUPS).parent}
-install -d -m 700 -o {USER} -g {USER} {BACKUPS}
+install -d -m 700 -o {USER} -g {USER} {BACKUPS} {DROP}
 """
 
 
@@ -166,7 +167,7 @@ async def test_wheel_and_git_url_install_and_record_outside_the_checkout(package
 @pytest.mark.parametrize(
     ("release", "commit"), [("0.4.0", "38064ca7"), ("0.5.0", "b153a452"), ("0.6.0", "5c5cfbeb"), ("0.7.0", "684557a2")]
 )
-async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
+async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_devices_and_archive(
     release: str, commit: str, package: Path, server, private_tor, tmp_path: Path
 ) -> None:
     async def install(file):
@@ -175,7 +176,7 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
 
     async def lucid(*words, user=AS_OWNER):
         output = await server.run(*user, "/usr/bin/lucid-node", *words, "--passphrase-file", PHRASE, "--json")
-        return json.loads(output.splitlines()[-1])
+        return json.loads([line for line in output.splitlines() if line.startswith("{")][-1])  # warnings may follow
 
     async def node_status(condition=bool):
         return (await poll_until(server.path(HOME), condition))[-1]
@@ -205,6 +206,22 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
         assert server.path(f"{folder}.out").read_bytes() == server.path("/run/network").read_bytes()
         return sessions
 
+    async def on_workstation(*words):
+        return await lucid(*words, "--home", f"/home/{USER}/workstation")
+
+    async def deliver_to_service():
+        """Return a new session of the workstation, once the service has collected it without a command."""
+
+        async def is_delivered():
+            await on_workstation("archive", "send")
+            rows = (await on_workstation("sessions"))["sessions"]
+            return all(row["archives"] == {"archive": "delivered"} for row in rows)
+
+        session = (await on_workstation("record", "--input", "/run/network"))["session"]
+        await awaited("receipt", is_delivered, 600, pause_s=10)
+        return session
+
+    has_archives, received = release == "0.7.0", []
     homes, recording = Homes(tmp_path), random.Random(1).randbytes(300_000)
     member, network = homes.path(0), f"{tmp_path}/network"
     (tmp_path / "input").write_bytes(recording)
@@ -223,6 +240,11 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
     await lucid("backup")
     await server.run("cp", "-a", BACKUPS, f"{BACKUPS}-old")  # the next snapshot of the day replaces this one
     await server.run(*AS_OWNER, "ln", "-sT", f"{DISK}/replicas", f"{HOME}/replicas")
+    if has_archives:
+        await on_workstation("init")
+        own_key, its_key = [(await machine("archive", "status"))["key"] for machine in (lucid, on_workstation)]
+        await on_workstation("archive", "add", own_key, "--to", DROP)
+        await lucid("archive", "accept", "workstation", its_key, "--from", DROP)
     async with homes.daemon(0), tor_browser(private_tor) as guest:
         await homes.until(0, lambda status: status["tor"]["state"] == "up")
         await lucid("service", "install", "--home", HOME, user=SUDO)
@@ -237,6 +259,8 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
         out = files / "home/out"
         await guest.shell("window=old; echo saved >letter", out)
 
+        if has_archives:
+            received.append(await deliver_to_service())
         crash = server.path(f"{HOME}/crash.txt")
         assert not crash.exists()
         await install(package)
@@ -258,7 +282,12 @@ async def test_an_upgrade_keeps_a_running_node_its_replicas_backups_and_devices(
         assert await guest.shell("cat letter; echo ${window:=new}", out) == f"saved\n{window}\n"
         assert (await lucid("access"))["devices"][0]["desktop_unprotected"] == (window == "old")
         await guest.click("#disconnect")
-        await server.sealed(3)
+        if has_archives:
+            received.append(await deliver_to_service())
+        for session in received:
+            await lucid("extract", session, "--out", f"/home/{USER}/{session}")
+            assert server.path(f"/home/{USER}/{session}").read_bytes() == server.path("/run/network").read_bytes()
+        await server.sealed(3 + len(received))
         sessions = {row["session"] for row in (await lucid("sessions"))["sessions"]}
         await awaited("automatic backup of both visits", lambda: backed_up() == sessions, 600)
         assert await sessions_restored(BACKUPS) == sessions
