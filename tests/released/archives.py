@@ -20,6 +20,11 @@ time.time, time.time_ns = lambda: of() - away, lambda: of_ns() - away * 1_000_00
 
 A devnet epoch lasts 20 s, and nodes process empty epochs one by one.
 """
+RELEASED_LONG_AGO: Final = """
+from node.sessions import clock_floor
+clock_floor.RELEASED_MS = 0
+"""
+"""An addition to that module for this version, which takes a time before its own release for a wrong clock."""
 
 
 def unpack_data(release: str, folder: Path) -> None:
@@ -33,7 +38,7 @@ def unpack_data(release: str, folder: Path) -> None:
         archive.extractall(folder)
 
 
-def unpack_program(folder: Path, *more_paths: Path) -> list[str]:
+def unpack_program(folder: Path) -> list[str]:
     """Extract the packages of release 7bd35fb, and return the command that runs it in this environment.
 
     They are stored as a `git archive`, so that tests also run in a checkout without history.
@@ -41,7 +46,7 @@ def unpack_program(folder: Path, *more_paths: Path) -> list[str]:
     with tarfile.open(_HERE / "7bd35fb-source.tar.xz") as archive:
         archive.extraction_filter = _FILTER
         archive.extractall(folder)
-    return _command(folder, *more_paths)
+    return _command(folder)
 
 
 def check_out_program(release: str, folder: Path, *more_packages: str) -> list[str]:
@@ -61,5 +66,5 @@ def declare_version(folder: Path, release: str) -> None:
     (about / "METADATA").write_text(metadata)
 
 
-def _command(*paths: Path) -> list[str]:
-    return ["env", f"PYTHONPATH={':'.join(map(str, paths))}", sys.executable, "-P", "-m", "node"]
+def _command(folder: Path) -> list[str]:
+    return ["env", f"PYTHONPATH={folder}", sys.executable, "-P", "-m", "node"]

@@ -178,6 +178,6 @@ async def typed(home: Path, *words: str, expected: int = 0, seconds: float = TOG
     """Run lucid-node in a data directory, check its exit code, and return its JSON result."""
     with within(lambda: f"`lucid-node {' '.join(words)}` has not finished", seconds):
         done = await trio.run_process(command(home, words), capture_stdout=True, capture_stderr=True, check=False)
-    assert done.returncode == expected, done.stderr.decode()
+    assert done.returncode == expected, (done.stderr + done.stdout).decode()
     answer: Reply = json.loads(done.stdout.splitlines()[-1])
     return answer

@@ -17,7 +17,7 @@ from node.network_spec.membership import load
 from node.network_spec.network_file import seal_terms, write_file
 from node.network_spec.timeline import calendar_of, era_start
 from node.wallet.vault import open_vault
-from tests.released.archives import CLOCK_SHIFT, check_out_program, unpack_data, unpack_program
+from tests.released.archives import CLOCK_SHIFT, RELEASED_LONG_AGO, check_out_program, unpack_data, unpack_program
 from tests.reservations import free_port
 from tests.system.homes import TOGETHER_S, Homes, Reply, typed
 from tests.system.waiting import awaited, within
@@ -85,9 +85,10 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
     stopped = int(1000 * (network / "0" / "log").stat().st_mtime)
     era = calendar_of(terms).era(stopped) + 4
     away_s = int(time.time()) - era_start(terms, era - 2) // 1000  # resume two eras before the upgrade
-    (folder / "sitecustomize.py").write_text(CLOCK_SHIFT.format(away_s=away_s))
+    released = unpack_program(folder / "release")
+    (folder / "release" / "sitecustomize.py").write_text(shift := CLOCK_SHIFT.format(away_s=away_s))
+    (folder / "sitecustomize.py").write_text(shift + RELEASED_LONG_AGO)
     monkeypatch.setenv("PYTHONPATH", str(folder))
-    released = unpack_program(folder / "release", folder)
     homes = Homes(network, programs={2: released})
     founder, member, late = map(homes.path, range(3))
 
