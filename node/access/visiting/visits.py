@@ -43,11 +43,18 @@ from node.sharing.links.link import SECRET_BYTES
 from node.wallet.child_keys import offer_keys
 from node.wallet.vault import Secrets
 from pipeline.child_channel import CHANNEL_FD, ChildChannel, connected_child
+from pipeline.patience import move_on_when_stalled
 from pipeline.programs import python_command
 
 ABSENCE_S: Final = 120.0
 """How long a visit lasts without a connection. That is as long as tor may take to build a new circuit."""
 START_S: Final = 45.0
+"""How long the recorder of a logged-in desktop may stand idle, which it does while the desktop asks for consent."""
+VIRTUAL_START_S: Final = 300.0
+"""A virtual desktop waits for nobody, and its steps report their own failures, so this only ends a start that hangs.
+
+Its programs may be systemd's children, whose work cannot be watched from here. On a slow machine they need a minute.
+"""
 GOODBYE_S: Final = 10.0
 """How long the connections of an ended visit stay open, for the reason and the guest's last receipt."""
 SEALING_S: Final = 120.0
@@ -56,6 +63,10 @@ _UNSEALED: Final = "so its session will be closed with what it had stored"
 _NO_START: Final = (
     "the desktop did not start in time. GNOME and KDE Plasma may be waiting for consent at the machine: "
     "its owner gives it once, by running `lucid-node share` there"
+)
+_NO_VIRTUAL_START: Final = (
+    "the virtual desktop did not start in time: sign in again. If that fails too, the machine's owner can run "
+    "`lucid-node doctor` there"
 )
 
 
@@ -335,7 +346,7 @@ class Visits:
             visit.port, fd = listening.getsockname()[1], listening.fileno()
             command = python_command("node.access.visiting.visit_process", self._home.path, CHANNEL_FD)
             # The process loads its code while the desktop starts.
-            async with connected_child(command, pass_fds=(fd, keys), ending=signal.SIGTERM) as (_, channel):
+            async with connected_child(command, pass_fds=(fd, keys), ending=signal.SIGTERM) as (process, channel):
                 listening.close()
                 order = VisitOrder(
                     visit.device,
@@ -349,13 +360,17 @@ class Visits:
                     taken_over=visit.application is not None,
                     variables=login or {},
                 )
-                if await self._open(visit, channel, order):
+                if await self._open(visit, channel, order, process.pid):
                     await self._follow(visit, channel, is_virtual=login is None)
 
-    async def _open(self, visit: DeviceSession, channel: ChildChannel, order: VisitOrder) -> bool:
-        """Start the recording, on the virtual desktop if the order has no login. Return False if the visit is over."""
-        with trio.move_on_after(START_S):
-            if not order.variables:
+    async def _open(self, visit: DeviceSession, channel: ChildChannel, order: VisitOrder, pid: int) -> bool:
+        """Start the recording, on the virtual desktop if the order has no login. Return False if the visit is over.
+
+        `pid` is the visit's process.
+        """
+        is_virtual = not order.variables
+        with move_on_when_stalled(VIRTUAL_START_S if is_virtual else START_S, pid):
+            if is_virtual:
                 virtual = await self._virtual_desktop(visit)
                 order = replace(
                     order, since=virtual.since, application=virtual.application, variables=virtual.variables
@@ -367,7 +382,7 @@ class Visits:
                 opened = await expect_message(channel, "the recorder has crashed", VisitSession)
                 visit.session, visit.rescue = opened.session, opened.rescue
                 return True
-        raise _NoDesktopError(_NO_START)
+        raise _NoDesktopError(_NO_VIRTUAL_START if is_virtual else _NO_START)
 
     async def _virtual_desktop(self, visit: DeviceSession) -> DesktopDescription:
         device, stack = visit.device, AsyncExitStack()
