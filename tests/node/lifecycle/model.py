@@ -17,8 +17,9 @@ from tests.system.waiting import wait_blocking
 RETENTION_DAYS = 30
 RECORDER = """
 import sys, time
-real = time.time_ns
-time.time_ns = lambda: real() + int(sys.argv[1]) * 86_400 * 10**9
+read, ahead = time.clock_gettime_ns, int(sys.argv[1]) * 86_400 * 10**9
+time.clock_gettime_ns = lambda clock: read(clock) + ahead * (clock == time.CLOCK_REALTIME)
+time.time_ns = lambda: time.clock_gettime_ns(time.CLOCK_REALTIME)
 from node.cli import main
 sys.exit(main(["--home", sys.argv[2], "record", "--input", "-"]))
 """

@@ -24,8 +24,13 @@ pytestmark = pytest.mark.component
 def new_owner(tmp_path, capsys, monkeypatch):
     (tmp_path / "passphrase").write_text("correct horse battery staple\n")
     monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "passphrase"))
-    clock, real = SimpleNamespace(day=0, minute=0), time.time_ns
-    monkeypatch.setattr("time.time_ns", lambda: real() + (clock.day * 1440 + clock.minute) * 60 * 10**9)
+    clock, read = SimpleNamespace(day=0, minute=0), time.clock_gettime_ns
+
+    def read_ahead(which):
+        return read(which) + (clock.day * 1440 + clock.minute) * 60 * 10**9 * (which == time.CLOCK_REALTIME)
+
+    monkeypatch.setattr("time.clock_gettime_ns", read_ahead)  # a recording reads this one
+    monkeypatch.setattr("time.time_ns", lambda: read_ahead(time.CLOCK_REALTIME))
     with ExitStack() as stack:
 
         def start(destination, seed, kind=Owner):
