@@ -75,6 +75,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "rfc3161_client": ("pipeline/proofs/rfc3161.py",),
     "cryptography": (
+        "node/ethereum/secp256k1.py",
         "pipeline/video/spool.py",
         "pipeline/proofs/rfc3161.py",
         "pipeline/sealing/seal.py",

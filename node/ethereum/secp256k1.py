@@ -1,7 +1,8 @@
 """Account keys on the curve secp256k1, which both the network's chain and TRON use.
 
-coincurve is used where it is installed. It has no wheel for Python 3.14, where eth-keys computes the same results more
-slowly. Importing eth-keys is slow too, so it is not used as the interface to both.
+coincurve is used where it is installed. It has no wheel for Python 3.14, where two libraries give the same results more
+slowly. OpenSSL does whatever involves a secret key, because the time that eth-keys takes in Python depends on the key.
+eth-keys recovers signers, which OpenSSL cannot. Importing it is slow, so it is not used as the interface to all.
 """
 
 from importlib.util import find_spec
@@ -11,10 +12,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 
 if TYPE_CHECKING:
-    from eth_keys.datatypes import PrivateKey
+    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 SIGNATURE_BYTES: Final = 65
 HALF_ORDER: Final = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F46681B20A0
+_ORDER: Final = 2 * HALF_ORDER + 1
 _PORTABLE: Final = "eth_keys.backends.NativeECCBackend"
 HAS_COINCURVE = find_spec("coincurve") is not None
 
@@ -25,19 +27,25 @@ def address_of(secret: bytes) -> Address:
         from coincurve import PublicKey
 
         return _address(PublicKey.from_secret(secret).format(compressed=False)[1:])
-    return _address(_portable_key(secret).public_key.to_bytes())
+    return _address(_public_point(_openssl_key(secret)))
 
 
 def _address(point: bytes) -> Address:
     return Address(keccak256(point)[12:])
 
 
-def _portable_key(secret: bytes) -> "PrivateKey":
-    from eth_keys.datatypes import PrivateKey
+def _openssl_key(secret: bytes) -> "EllipticCurvePrivateKey":
+    from cryptography.hazmat.primitives.asymmetric import ec
 
-    if not 0 < int.from_bytes(secret, "big") <= 2 * HALF_ORDER:
+    number = int.from_bytes(secret, "big")
+    if not 0 < number < _ORDER:
         raise ValueError("a secret key must be greater than 0 and less than the curve's order")
-    return PrivateKey(secret.rjust(32, b"\0"), backend=_PORTABLE)
+    return ec.derive_private_key(number, ec.SECP256K1())
+
+
+def _public_point(key: "EllipticCurvePrivateKey") -> bytes:
+    point = key.public_key().public_numbers()
+    return point.x.to_bytes(32, "big") + point.y.to_bytes(32, "big")
 
 
 def sign_digest(secret: bytes, digest: bytes) -> bytes:
@@ -45,8 +53,21 @@ def sign_digest(secret: bytes, digest: bytes) -> bytes:
     if HAS_COINCURVE:
         import coincurve
 
-        return coincurve.PrivateKey(secret).sign_recoverable(digest, hasher=None)
-    return _portable_key(secret).sign_msg_hash(digest).to_bytes()
+        return bytes(coincurve.PrivateKey(secret).sign_recoverable(digest, hasher=None))
+    return _sign_with_openssl(_openssl_key(secret), digest)
+
+
+def _sign_with_openssl(key: "EllipticCurvePrivateKey", digest: bytes) -> bytes:
+    """OpenSSL returns only r and s. They fit two public keys, and v says which of them has signed."""
+    from cryptography.hazmat.primitives.asymmetric import ec, utils
+    from cryptography.hazmat.primitives.hashes import SHA256
+
+    # The digest may be Keccak's. SHA-256 is the hash from which RFC 6979 derives the nonce, as in coincurve.
+    algorithm = ec.ECDSA(utils.Prehashed(SHA256()), deterministic_signing=True)
+    r, s = utils.decode_dss_signature(key.sign(digest, algorithm))
+    pair = r.to_bytes(32, "big") + min(s, _ORDER - s).to_bytes(32, "big")
+    v = 0 if _recover(digest, pair + bytes([0])) == _public_point(key) else 1
+    return pair + bytes([v])
 
 
 def signer_of_digest(digest: bytes, signature: bytes) -> Address:
@@ -55,7 +76,7 @@ def signer_of_digest(digest: bytes, signature: bytes) -> Address:
     s = int.from_bytes(signature[32:64], "big")
     if len(signature) != SIGNATURE_BYTES or signature[64] > 1 or not 0 < s <= HALF_ORDER or not r:
         raise MalformedError("invalid transaction v, r, s values: the signature is not canonical")
-    if r > 2 * HALF_ORDER or (point := _recover(digest, signature)) is None:
+    if r >= _ORDER or (point := _recover(digest, signature)) is None:
         raise MalformedError("invalid sender: no public key can be recovered from the signature")
     return _address(point)
 
@@ -65,7 +86,8 @@ def _recover(digest: bytes, signature: bytes) -> bytes | None:
         from coincurve import PublicKey
 
         try:
-            return PublicKey.from_signature_and_message(signature, digest, hasher=None).format(compressed=False)[1:]
+            key = PublicKey.from_signature_and_message(signature, digest, hasher=None)
+            return bytes(key.format(compressed=False)[1:])
         except Exception as error:
             if type(error) in (Exception, ValueError):  # coincurve has no exception class of its own
                 return None

@@ -10,10 +10,12 @@ from node.ethereum import secp256k1
 from node.ethereum.secp256k1 import HALF_ORDER, address_of, sign_digest, signer_of_digest
 
 GENERATOR_X = 0x79BE667EF9DCBBAC55A06295CE870B07029BFCDB2DCE28D959F2815B16F81798
-NEEDS_COINCURVE = pytest.mark.skipif(not secp256k1.HAS_COINCURVE, reason="coincurve has no wheel for this Python")
+INSTALLED = {"coincurve": True, "openssl": False} if secp256k1.HAS_COINCURVE else {"openssl": False}
+RESULTS_OF_COINCURVE = "9aa0e1849dfddbe8b2731e84abb958c70b19b852e294da142393f98317a2f42a"
+"""The digest of the results in the last test, as coincurve 21 computes them."""
 
 
-@pytest.fixture(params=[pytest.param(True, marks=NEEDS_COINCURVE), False], ids=["coincurve", "eth-keys"])
+@pytest.fixture(params=INSTALLED.values(), ids=INSTALLED)
 def library(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secp256k1, "HAS_COINCURVE", request.param)
 
@@ -41,18 +43,14 @@ def test_a_signature_without_a_key_is_refused(r: int) -> None:
         signer_of_digest((1).to_bytes(32, "big"), signature(r, 1, 0))
 
 
-@NEEDS_COINCURVE
-def test_both_libraries_agree(monkeypatch: pytest.MonkeyPatch) -> None:
-    def results(has_coincurve: bool) -> list[object]:
-        monkeypatch.setattr(secp256k1, "HAS_COINCURVE", has_coincurve)
-        random, found = Random(1), list[object]()
-        for _ in range(20):
-            secret, digest = random.randbytes(32), sha256(random.randbytes(8)).digest()
-            found += [address_of(secret), sign_digest(secret, digest)]
-            try:
-                found.append(signer_of_digest(digest, signature(random.getrandbits(256), random.getrandbits(250), 1)))
-            except MalformedError:
-                found.append(None)
-        return found
-
-    assert results(True) == results(False)
+@pytest.mark.usefixtures("library")
+def test_the_libraries_agree() -> None:
+    random, found = Random(1), sha256()
+    for _ in range(20):
+        secret, digest = random.randbytes(32), random.randbytes(32)
+        found.update(address_of(secret) + sign_digest(secret, digest))
+        try:
+            found.update(signer_of_digest(digest, signature(random.getrandbits(256), random.getrandbits(250), 1)))
+        except MalformedError:
+            found.update(b"no signer")
+    assert found.hexdigest() == RESULTS_OF_COINCURVE
