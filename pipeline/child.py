@@ -16,6 +16,8 @@ from typing import Final
 
 import trio
 
+from pipeline.linux_calls import pidfd_open
+
 GRACE_S: Final = 2.0
 """Time that a child gets to exit before it is killed."""
 
@@ -67,7 +69,7 @@ async def child(
         pass_fds=pass_fds,
         start_new_session=True,
     )
-    running = Child(process, os.pidfd_open(process.pid))
+    running = Child(process, pidfd_open(process.pid))
     try:
         yield running
     finally:

@@ -34,6 +34,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 
+from pipeline.linux_calls import pidfd_open
+
 ROOT = Path(__file__).resolve().parent.parent
 PYTHON = sys.executable
 """Read once, because a test may put a stand-in there."""
@@ -267,7 +269,7 @@ def _serve():
                 os.close(number)
             os.waitpid(go_between, 0)
     caller = socket.socket(fileno=files[0])
-    parent = os.pidfd_open(os.getpid())
+    parent = pidfd_open(os.getpid())
     if os.fork():
         caller.sendall(b"\0")
         caller.recv(1)

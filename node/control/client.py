@@ -24,6 +24,7 @@ from node.exits import CheckFailedError, CommandError, NotFoundError, Unavailabl
 from node.files.file_lock import is_in_use
 from node.home.data_directory import Home
 from node.text.console import shell_word
+from pipeline.linux_calls import memfd_create, pidfd_open, pidfd_send_signal
 
 _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])
@@ -144,9 +145,9 @@ def stop_daemon(home: Path, wait_s: float = 0) -> bool:
     try:
         with connect(home, PATIENCE_S) as sock:
             pid = peer_pid(sock)
-        process = os.pidfd_open(pid)
+        process = pidfd_open(pid)
         try:
-            signal.pidfd_send_signal(process, signal.SIGTERM)
+            pidfd_send_signal(process, signal.SIGTERM)
             has_exited = bool(select.select([process], [], [], wait_s)[0])
         finally:
             os.close(process)
@@ -233,7 +234,7 @@ def ask(
 @contextmanager
 def memory_file(data: bytes) -> Iterator[int]:
     """Yield the descriptor of an in-memory file that contains `data`, to be sent with a request."""
-    with os.fdopen(os.memfd_create("lucid"), "w+b") as file:
+    with os.fdopen(memfd_create("lucid"), "w+b") as file:
         file.write(data)
         file.seek(0)
         yield file.fileno()

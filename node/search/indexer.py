@@ -38,6 +38,7 @@ from node.wallet.vault import Secrets
 from pipeline.child import Child
 from pipeline.child_channel import connected_child
 from pipeline.child_messages import ScreenText
+from pipeline.linux_calls import memfd_create
 from pipeline.programs import enter, exit_reason, python_command
 from pipeline.proofs.manifest import first_frame_time
 from pipeline.sealing.restore import DamagedChunkError
@@ -80,7 +81,7 @@ async def read_screen(
 ) -> None:
     """Call `on_text` with the time and the new text of each frame that is examined. Raises ScreenReadingError."""
     video, feed = map(trio.lowlevel.FdStream, os.pipe())
-    with closing(video), closing(feed), os.fdopen(os.memfd_create("messages"), "w+b") as messages:
+    with closing(video), closing(feed), os.fdopen(memfd_create("messages"), "w+b") as messages:
         program = python_command("pipeline.video.screen_text", video.fileno(), start_ms, "+".join(languages.split()))
         command = ["env", "OMP_THREAD_LIMIT=1", "OPENBLAS_NUM_THREADS=1", *program]
         os.set_blocking(video.fileno(), True)

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
+from pipeline.linux_calls import memfd_create
 from pipeline.proofs.wording import MONITOR_OFF
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.x11.display import NoDisplayError
@@ -376,7 +377,7 @@ class Compositor(WaylandSession):
                 self._send(self._buffer, _Request.BUFFER_DESTROY)
             if self._pool:
                 self._send(self._pool, _Request.SHM_POOL_DESTROY)
-            fd = os.memfd_create("lucid-screen", os.MFD_CLOEXEC)
+            fd = memfd_create("lucid-screen")
             os.ftruncate(fd, size)
             self._memory, self._pool = mmap.mmap(fd, size), self._new()
             self._send(self._shm, _Request.SHM_CREATE_POOL, struct.pack("=Ii", self._pool, size), fd)

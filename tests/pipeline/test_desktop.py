@@ -9,6 +9,7 @@ import trio
 
 from node.virtual_desktops.x_server import NoDisplayError, virtual_display
 from pipeline.child import child
+from pipeline.linux_calls import pidfd_open
 from pipeline.sources.x11.display import screen_size
 
 LIMIT_S = 20
@@ -72,7 +73,7 @@ async def test_a_child_dies_with_a_parent_that_is_killed() -> None:
             output = b""
             while not output.endswith(b"\n"):
                 output += await pids.receive_some(32)
-            sleeper = os.pidfd_open(int(output))
+            sleeper = pidfd_open(int(output))
             # the parent-death signal is not set until then
             while Path(f"/proc/{int(output)}/comm").read_text() != "sleep\n":
                 await trio.sleep(0.01)

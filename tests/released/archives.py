@@ -1,5 +1,6 @@
 """The stored data and the program of earlier releases, unpacked for tests."""
 
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -8,6 +9,8 @@ from pathlib import Path
 from typing import Final
 
 import zstandard
+
+from pipeline import linux_calls
 
 _HERE: Final = Path(__file__).parent
 _FILTER: Final = getattr(tarfile, "data_filter", None)  # not available in Debian 12's Python
@@ -25,6 +28,16 @@ from node.sessions import clock_floor
 clock_floor.RELEASED_MS = 0
 """
 """An addition to that module for this version, which takes a time before its own release for a wrong clock."""
+_LINUX_CALLS: Final = """
+import fcntl, os, signal
+from linux_calls import call_libc
+if not hasattr(os, "pidfd_open"):
+    os.pidfd_open = lambda pid: call_libc("syscall", 434, pid, 0)
+    signal.pidfd_send_signal = lambda pidfd, number: call_libc("syscall", 424, pidfd, number, None, 0)
+    os.memfd_create = lambda name, flags=1: call_libc("memfd_create", name.encode(), flags)
+    os.MFD_CLOEXEC, os.MFD_ALLOW_SEALING, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK = 1, 2, 1033, 2
+"""
+"""A sitecustomize module that gives a release what conda's builds of Python lack."""
 
 
 def unpack_data(release: str, folder: Path) -> None:
@@ -67,4 +80,6 @@ def declare_version(folder: Path, release: str) -> None:
 
 
 def _command(folder: Path) -> list[str]:
+    shutil.copy(linux_calls.__file__, folder)
+    (folder / "sitecustomize.py").write_text(_LINUX_CALLS)
     return ["env", f"PYTHONPATH={folder}", sys.executable, "-P", "-m", "node"]

@@ -86,7 +86,9 @@ async def test_stored_network_upgrades_and_outlives_its_founder(folder: Path, mo
     era = calendar_of(terms).era(stopped) + 4
     away_s = int(time.time()) - era_start(terms, era - 2) // 1000  # resume two eras before the upgrade
     released = unpack_program(folder / "release")
-    (folder / "release" / "sitecustomize.py").write_text(shift := CLOCK_SHIFT.format(away_s=away_s))
+    shift = CLOCK_SHIFT.format(away_s=away_s)
+    with (folder / "release" / "sitecustomize.py").open("a") as module:
+        module.write(shift)
     (folder / "sitecustomize.py").write_text(shift + RELEASED_LONG_AGO)
     monkeypatch.setenv("PYTHONPATH", str(folder))
     homes = Homes(network, programs={2: released})

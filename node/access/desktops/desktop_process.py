@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from node.runtime.startup import permanent_imports
+from pipeline.linux_calls import pidfd_open
 
 with permanent_imports():
     import trio
@@ -187,7 +188,7 @@ async def _end_with_display(display: str, lifetime: DesktopLifetime) -> None:
     """End the desktop if its X server exits, so that the next visit starts a new one."""
     connection = await trio.to_thread.run_sync(open_display, display)
     with closing(connection), socket.socket(fileno=os.dup(connection.fileno())) as sock:
-        server = os.pidfd_open(peer_pid(sock))
+        server = pidfd_open(peer_pid(sock))
     try:
         await trio.lowlevel.wait_readable(server)
     finally:

@@ -25,6 +25,7 @@ from node.text.console import size
 from pipeline import durable
 from pipeline.child import Child, child
 from pipeline.child_messages import ChildFailure
+from pipeline.linux_calls import memfd_create
 from pipeline.programs import exit_reason, python_command
 
 FILE_BYTES_MAX: Final = 2 << 30
@@ -70,7 +71,7 @@ def require_space(folder: Path, needed: int) -> None:
 def digest_of(file: Path) -> bytes:
     """Return the hash by which peers name a checkpoint file. Raises OSError."""
     with file.open("rb") as stream:
-        return file_digest(stream, blake3).digest()  # type: ignore[arg-type]
+        return file_digest(stream, blake3).digest()  # type: ignore[type-var]
 
 
 async def run_worker(
@@ -78,8 +79,8 @@ async def run_worker(
 ) -> bytes | ChildFailure:
     """Run node/joining/sync/worker, and return its output or its failure. `report` is called when it advances."""
     with (
-        os.fdopen(os.memfd_create("checkpoint"), "rb") as output,
-        os.fdopen(os.memfd_create("progress"), "rb") as progress,
+        os.fdopen(memfd_create("checkpoint"), "rb") as output,
+        os.fdopen(memfd_create("progress"), "rb") as progress,
     ):
         option = f"{PROGRESS_OPTION}{progress.fileno()}"
         command = python_command("node.joining.sync.worker", verb, home.path, file, *arguments, option)

@@ -25,6 +25,7 @@ from node.sharing.input.key_readers import KeyReaders
 from node.sharing.input.keysyms import FUNCTION_KEYS, VOID
 from node.sharing.input.spare_keys import LEARN_S, Slot, SpareKeys
 from node.sharing.input.x11_barrier import XBarrier
+from pipeline.linux_calls import memfd_create
 from pipeline.sources.wayland import OUTPUT, WaylandSession
 from pipeline.sources.x11.display import NoDisplayError, open_display
 from pipeline.sources.x11.monitors import Monitor
@@ -164,7 +165,7 @@ class _Input(WaylandSession):
     def layout(self, text: str) -> None:
         """Upload a new keymap."""
         data = text.encode() + b"\0"
-        fd = os.memfd_create("lucid-layout", os.MFD_CLOEXEC)
+        fd = memfd_create("lucid-layout")
         os.write(fd, data)
         self._send(self._keyboard, 0, struct.pack("=II", 1, len(data)), fd)
         os.close(fd)

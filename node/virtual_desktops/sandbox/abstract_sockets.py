@@ -11,7 +11,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from node.virtual_desktops.sandbox.kernel import call, scope_sockets
+from node.virtual_desktops.sandbox.kernel import scope_sockets
+from pipeline.linux_calls import call_libc
 from pipeline.programs import enter
 
 _NEW_USER_AND_NETWORK: Final = 0x10000000 | 0x40000000
@@ -25,7 +26,7 @@ def _enter_own_network() -> None:
     slirp = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
     assert slirp.stdin is not None
     assert slirp.stdout is not None
-    call("unshare", _NEW_USER_AND_NETWORK)
+    call_libc("unshare", _NEW_USER_AND_NETWORK)
     for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
         Path("/proc/self", name).write_text(text, encoding="ascii")
     os.write(slirp.stdin.fileno(), b"\n")

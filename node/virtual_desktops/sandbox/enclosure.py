@@ -48,6 +48,7 @@ from node.virtual_desktops.sandbox.socket_guard import SocketRules, can_guard_so
 from node.virtual_desktops.sandbox.storage_limit import SMALL_FILE_BYTES
 from node.virtual_desktops.sandbox.system_files import MountOption, system_options
 from pipeline.child import child
+from pipeline.linux_calls import memfd_create
 from pipeline.patience import move_on_when_stalled
 from pipeline.programs import python_command
 from pipeline.sources.x11.display import COOKIE, FAMILY_WILD, AuthEntry
@@ -180,7 +181,7 @@ async def open_enclosure(plan: SandboxPlan, warn: Callable[[str], None]) -> Asyn
 
 async def start_failure(prefix: Sequence[str]) -> str:
     """Return why a command prefix cannot start a program, or an empty string if it can."""
-    with os.fdopen(os.memfd_create("errors"), "rb") as errors:
+    with os.fdopen(memfd_create("errors"), "rb") as errors:
         async with child([*prefix, "true"], stderr=errors.fileno()) as trial:
             return _last_line(errors.fileno()) if await trial.wait() else ""
 
@@ -191,7 +192,7 @@ async def _start_holder(plan: SandboxPlan, stack: AsyncExitStack) -> int:
     bubblewrap creates them because Ubuntu allows that to no other program. The owner is root in them, so that the
     commands that join them keep the capabilities with which they mount /proc and set routes.
     """
-    errors = stack.enter_context(os.fdopen(os.memfd_create("errors"), "rb")).fileno()
+    errors = stack.enter_context(os.fdopen(memfd_create("errors"), "rb")).fileno()
     ours, theirs = socket.socketpair()
     line = await stack.enter_async_context(trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
     options = [f"--unshare-{name}" for name in _namespaces(plan)]

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
 from node.virtual_desktops.sandbox import seccomp
-from node.virtual_desktops.sandbox.kernel import call, scope_sockets
+from node.virtual_desktops.sandbox.kernel import scope_sockets
 from node.virtual_desktops.sandbox.socket_guard import SocketRules, run_guarded
+from pipeline.linux_calls import call_libc
 from pipeline.programs import enter
 
 _JOIN_SESSION_KEYRING: Final = 1
@@ -53,14 +54,14 @@ def _take_budget(order: EntryOrder) -> None:
 def _leave_keyrings() -> None:
     """Drop the session's keys. The calls go too, because any process of the owner may open the owner's user keyring."""
     with suppress(OSError):  # a container forbids it, or the owner's quota of keys is used up
-        call("syscall", seccomp.call_number("keyctl"), _JOIN_SESSION_KEYRING, None)
+        call_libc("syscall", seccomp.call_number("keyctl"), _JOIN_SESSION_KEYRING, None)
     seccomp.remove_calls("keyctl", "add_key", "request_key")
 
 
 def _join_namespaces(order: EntryOrder) -> None:
     descriptors = [os.open(f"/proc/{order['holder']}/ns/{name}", os.O_RDONLY) for name in order["namespaces"]]
     for descriptor in descriptors:
-        call("setns", descriptor, 0)
+        call_libc("setns", descriptor, 0)
     if number := order.get("pid_namespace_at"):
         os.dup2(os.open(f"/proc/{order['holder']}/ns/pid", os.O_RDONLY), number)
 

@@ -1,10 +1,10 @@
-"""The calls of the C library and of Linux that Python lacks. Source: landlock(7)."""
+"""What the kernel offers and allows a sandbox. Source: landlock(7)."""
 
-import ctypes
-import os
 import struct
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
+
+from pipeline.linux_calls import call_libc
 
 _APPARMOR: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 _CREATE_RULESET: Final = 444
@@ -14,22 +14,12 @@ _SCOPES_SINCE: Final = 6
 """The version of Landlock in Linux 6.12."""
 _SCOPE_ABSTRACT_SOCKETS: Final = 1
 _NO_NEW_PRIVILEGES: Final = 38
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
-
-
-def call(function: str, *arguments: Any) -> int:
-    """Call a function of the C library, and return its result. Raises OSError."""
-    words = (ctypes.c_long(argument) if isinstance(argument, int) else argument for argument in arguments)
-    result: int = _LIBC[function](*words)
-    if result < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return result
 
 
 def can_scope_sockets() -> bool:
     """Return whether `scope_sockets` works on this kernel."""
     try:
-        return call("syscall", _CREATE_RULESET, None, 0, _ASK_VERSION) >= _SCOPES_SINCE
+        return call_libc("syscall", _CREATE_RULESET, None, 0, _ASK_VERSION) >= _SCOPES_SINCE
     except OSError:
         return False
 
@@ -41,9 +31,9 @@ def scope_sockets() -> None:
     process with the owner's user ID.
     """
     attributes = struct.pack("QQQ", 0, 0, _SCOPE_ABSTRACT_SOCKETS)
-    ruleset = call("syscall", _CREATE_RULESET, attributes, len(attributes), 0)
-    call("prctl", _NO_NEW_PRIVILEGES, 1, 0, 0, 0)
-    call("syscall", _RESTRICT_SELF, ruleset, 0)
+    ruleset = call_libc("syscall", _CREATE_RULESET, attributes, len(attributes), 0)
+    call_libc("prctl", _NO_NEW_PRIVILEGES, 1, 0, 0, 0)
+    call_libc("syscall", _RESTRICT_SELF, ruleset, 0)
 
 
 def is_restricted_by_apparmor() -> bool:

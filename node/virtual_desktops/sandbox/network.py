@@ -20,6 +20,7 @@ from node.runtime.nursery import bare_nursery
 from node.virtual_desktops.sandbox.contents import DesktopNetwork
 from node.virtual_desktops.sandbox.kernel import can_scope_sockets
 from pipeline.child import Child, child
+from pipeline.linux_calls import memfd_create
 from pipeline.patience import move_on_when_stalled
 from pipeline.system_packages import install_command
 
@@ -68,7 +69,7 @@ async def connected(holder: int, network: DesktopNetwork, warn: Callable[[str], 
         return
     options = ["--configure", "--mtu=65520", "--enable-seccomp"]
     options += ["--disable-host-loopback"] if network is DesktopNetwork.INTERNET else []
-    with os.fdopen(os.memfd_create("errors"), "rb") as errors:
+    with os.fdopen(memfd_create("errors"), "rb") as errors:
         async with AsyncExitStack() as stack:
             command = ["env", "-i", _find("slirp4netns"), *options, "--ready-fd=3", str(holder), "tap0"]
             # It writes its progress to standard output too, so the pipe gets another number.

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from node.virtual_desktops.sandbox import seccomp
-from node.virtual_desktops.sandbox.kernel import call
+from pipeline.linux_calls import call_libc, pidfd_open
 
 _PTRACE_SCOPE: Final = Path("/proc/sys/kernel/yama/ptrace_scope")
 _ADDRESS_BYTES: Final = 110
@@ -67,7 +67,7 @@ def run_guarded(command: Sequence[str], rules: SocketRules) -> int:
     """Run a command, and decide on its connections until it exits. Return a status as a shell does. Raises OSError."""
     calls, guard = seccomp.hold_calls("bind", "connect"), _Guard(rules)
     process = subprocess.Popen(command, restore_signals=False, close_fds=False)
-    events, ended = select.poll(), os.pidfd_open(process.pid)
+    events, ended = select.poll(), pidfd_open(process.pid)
     for descriptor in (calls, ended):
         events.register(descriptor, select.POLLIN)
     while ended not in dict(events.poll()):
@@ -122,7 +122,7 @@ def _socket_path(thread: int, address: int, length: int) -> bytes:
     """Return the path in another process's socket address, or nothing if that names no file."""
     buffer = ctypes.create_string_buffer(min(length & 0xFFFFFFFF, _ADDRESS_BYTES))
     local, remote = (struct.pack("PN", start, len(buffer)) for start in (ctypes.addressof(buffer), address))
-    call("process_vm_readv", thread, local, 1, remote, 1, 0)
+    call_libc("process_vm_readv", thread, local, 1, remote, 1, 0)
     is_unix = int.from_bytes(buffer.raw[:2], sys.byteorder) == socket.AF_UNIX
     return buffer.raw[2:].partition(b"\0")[0] if is_unix else b""
 
@@ -131,9 +131,9 @@ def _socket_inode(thread: int, descriptor: int) -> int:
     """Return the inode number of another process's socket. /proc would not show that of an agent, which hides there."""
     status = Path(f"/proc/{thread}/status").read_bytes()
     with ExitStack() as stack:
-        process = os.pidfd_open(int(status.partition(b"\nTgid:")[2].split()[0]))
+        process = pidfd_open(int(status.partition(b"\nTgid:")[2].split()[0]))
         stack.callback(os.close, process)
-        copy = call("syscall", _PIDFD_GETFD, process, descriptor & 0x7FFFFFFF, 0)
+        copy = call_libc("syscall", _PIDFD_GETFD, process, descriptor & 0x7FFFFFFF, 0)
         stack.callback(os.close, copy)
         return os.fstat(copy).st_ino
 
@@ -148,7 +148,7 @@ def _find_file(thread: int, path: bytes) -> os.stat_result:
             stack.callback(os.close, root)
             absolute = os.path.join(os.readlink(b"/proc/%d/cwd" % thread), path)
             how = struct.pack("QQQ", os.O_PATH, 0, _RESOLVE_IN_ROOT)
-            file = call("syscall", _OPENAT2, root, absolute, how, len(how))
+            file = call_libc("syscall", _OPENAT2, root, absolute, how, len(how))
         stack.callback(os.close, file)
         return os.fstat(file)
 

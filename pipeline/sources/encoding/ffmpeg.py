@@ -11,6 +11,7 @@ from collections import deque
 from typing import Any, Final
 
 from consensus.errors import LucidError
+from pipeline.linux_calls import memfd_create
 from pipeline.sources.encoding.encoders import Encoder
 from pipeline.system_packages import not_installed
 
@@ -45,7 +46,7 @@ class FfmpegEncoder:
             "-f", "flv", "-flvflags", "no_duration_filesize", "-flush_packets", "1", "pipe:1",
         ]
         # fmt: on
-        self._stderr = os.memfd_create("ffmpeg")
+        self._stderr = memfd_create("ffmpeg")
         try:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._stderr, bufsize=0

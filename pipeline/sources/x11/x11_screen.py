@@ -1,6 +1,5 @@
 """An X display as a source of pictures: only damaged rows are grabbed, and the pointer and redaction are added."""
 
-import fcntl
 import mmap
 import os
 from collections.abc import Sequence
@@ -10,6 +9,7 @@ from typing import Any, Final
 import numpy as np
 from Xlib import X, error
 
+from pipeline.linux_calls import forbid_shrinking, memfd_create
 from pipeline.sources.encoding import cells
 from pipeline.sources.pointer import PointerShape
 from pipeline.sources.rectangles import Rect
@@ -44,10 +44,10 @@ class XImage:
         layout = next(one for one in info.pixmap_formats if one.depth == depth)
         self._is_big_endian = info.image_byte_order == X.MSBFirst
         self._stride = -(-area.width * layout.bits_per_pixel // layout.scanline_pad) * layout.scanline_pad // 8
-        fd = os.memfd_create("lucid-screen", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+        fd = memfd_create("lucid-screen", is_sealable=True)
         try:
             os.ftruncate(fd, self._stride * area.height)
-            fcntl.fcntl(fd, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK)  # shortened by the server, it would cause SIGBUS
+            forbid_shrinking(fd)  # shortened by the server, it would cause SIGBUS
             self._memory = mmap.mmap(fd, self._stride * area.height)
             self._segment = SharedSegment.attach(connection, fd)
         finally:

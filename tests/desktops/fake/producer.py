@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 import trio
 from PIL import Image
 
+from pipeline.linux_calls import memfd_create
 from tests.desktops import pipewire as pw
 from tests.desktops.desktop import Size
 
@@ -101,7 +102,7 @@ class Producer(pw.Stream):
     def on_new_buffer(self, buffer: pw.Buffer) -> None:
         plane, size = buffer.planes[0], 4 * self.size[0] * self.size[1]
         plane.type, plane.flags, plane.mapoffset, plane.maxsize = pw.MEM_FD, 0b1011, 0, size  # read, write, map
-        plane.fd = os.memfd_create("picture")
+        plane.fd = memfd_create("picture")
         os.ftruncate(plane.fd, size)
         self._memory[plane.fd] = mmap.mmap(plane.fd, size)
 

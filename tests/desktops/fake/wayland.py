@@ -3,13 +3,13 @@
 Source: wayland.xml and xdg-output-unstable-v1.xml.
 """
 
-import os
 import socket
 import struct
 from contextlib import suppress
 
 import trio
 
+from pipeline.linux_calls import memfd_create
 from tests.desktops.fake.shell import Monitor, Shell
 
 _GLOBALS = {1: ("wl_compositor", 6), 2: ("wl_shm", 2), 3: ("wl_seat", 9), 4: ("zxdg_output_manager_v1", 3)}
@@ -94,7 +94,7 @@ class _Client:
     def _send_keymaps(self) -> None:
         text = self._shell.keyboard.keymap_text + b"\0"
         for keyboard in (number for number, interface in self._objects.items() if interface == "wl_keyboard"):
-            with open(os.memfd_create("keymap"), "wb", buffering=0) as file:
+            with open(memfd_create("keymap"), "wb", buffering=0) as file:
                 file.write(text)
                 self._send(keyboard, 0, 1, len(text), fds=(file.fileno(),))
 

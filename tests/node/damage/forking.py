@@ -16,6 +16,7 @@ from node import cli
 from node.control.client import ask
 from node.exits import CRASHED, CommandError
 from node.health.calls import STATUS
+from pipeline.linux_calls import pidfd_open
 from tests.system.waiting import PATIENCE_S
 
 touched = set()
@@ -82,7 +83,7 @@ class Fork:
                 self._run(work)
             finally:
                 os._exit(0)
-        self._pidfd = os.pidfd_open(self.pid)
+        self._pidfd = pidfd_open(self.pid)
 
     def _run(self, work):
         for stream in (1, 2):

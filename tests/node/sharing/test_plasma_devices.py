@@ -21,6 +21,7 @@ from node.sharing.host.desktop import SharedDesktop
 from node.sharing.host.portal_consent import PortalConsent
 from node.sharing.input.devices import Devices, open_devices
 from node.sharing.input.portal_input import NOT_IN_LAYOUT
+from pipeline.linux_calls import memfd_create
 from pipeline.proofs.rights import Right
 from pipeline.sources.portal.dialog import InputDevices
 from pipeline.sources.portal.session import PortalSession
@@ -119,7 +120,7 @@ class Plasma:
                 if objects[new] == "wl_seat":
                     emit(stream, new, 0, struct.pack("=I", 3))  # a pointer and a keyboard
             case "wl_seat", 1:
-                with open(os.memfd_create("keymap"), "wb", buffering=0) as file:
+                with open(memfd_create("keymap"), "wb", buffering=0) as file:
                     size = file.write(self._keyboard.keymap_text + b"\0")
                     emit(stream, new, 0, struct.pack("=II", 1, size), file.fileno())
             case _, 0 | 1 if kind in {WLR, EXT}:
