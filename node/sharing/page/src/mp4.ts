@@ -75,7 +75,7 @@ export const pictureOf = (frame: Frame): Bytes => frame.fragment.subarray(DATA_A
 
 /** Yield the NAL units of a picture without their lengths. */
 export function* unitsOf(picture: Bytes): Generator<Bytes> {
-  for (let start = 4; start < picture.length; ) {
+  for (let start = 4; start < picture.length;) {
     const end = start + viewOf(picture).getUint32(start - 4)
     yield picture.subarray(start, end)
     start = end + 4

@@ -47,7 +47,7 @@ export class Incoming {
   accept(offset: number, piece: Bytes): Bytes[] {
     if (offset > this.received) throw new Error("a piece of the stream is missing")
     const messages: Bytes[] = []
-    for (let rest = piece.subarray(this.received - offset); rest.length; ) {
+    for (let rest = piece.subarray(this.received - offset); rest.length;) {
       const taken = rest.subarray(0, this.part.length - this.filled)
       this.part.set(taken, this.filled)
       this.filled += taken.length

@@ -36,7 +36,7 @@ export class Resumption {
   async run<Result>(attempt: (signal: AbortSignal) => Promise<Result>): Promise<Result> {
     active.add(this)
     try {
-      for (let failures = 0; ; ) {
+      for (let failures = 0; ;) {
         await this.awaitConnection()
         const before = this.at
         this.request = new AbortController()

@@ -56,7 +56,7 @@ export class Coverage {
     for (let y = 0, start = 0; y < this.frame.height; y += CELL, start += this.columns) {
       const row = cells.subarray(start, start + this.columns)
       const height = Math.min(CELL, this.frame.height - y)
-      for (let first = row.indexOf(1); first >= 0; ) {
+      for (let first = row.indexOf(1); first >= 0;) {
         const after = row.indexOf(0, first)
         const x = first * CELL
         const width = (after < 0 ? this.frame.width : after * CELL) - x

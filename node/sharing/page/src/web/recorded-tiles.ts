@@ -58,7 +58,7 @@ export class RecordedTiles {
       sharp.reset()
       sharp.known.since = sharp.known.until = timeAt(8)
     }
-    for (let at = HEAD_BYTES; at < batch.length; ) {
+    for (let at = HEAD_BYTES; at < batch.length;) {
       const size = { width: view.getUint16(at + 8), height: view.getUint16(at + 10) }
       const frame = { position: timeAt(at), size, isKey: Boolean(batch[at + 12]), payloads: [] as Bytes[] }
       const count = view.getUint16(at + 13)
