@@ -63,7 +63,7 @@ def _contents(value):
             return (), [value.hypothesis.inner_test]
         case _ if wrapped := inspect.getattr_static(value, "__wrapped__", None):
             return (), [getattr(value, "__wrapped__", wrapped)]
-        case FunctionType() | type() if not _is_test_code(module := value.__module__ or ""):
+        case FunctionType() | type() if not _is_test_code(module := str(value.__module__)):
             return [value.__name__, module], ()
         case FunctionType():
             used = [*_code_contents(value.__code__, value.__globals__), value.__defaults__, value.__kwdefaults__]

@@ -14,6 +14,8 @@ from pathlib import Path
 from tests.costs import ROOT
 
 USER = "nobody"
+DISTRIBUTION_PYTHON = "/usr/bin/python3"
+"""The Debian package runs on this one, so it is tested too where .venv has a newer one."""
 PROGRAMS = """
 awk basename bash cat chmod chown cmp cp cut date dd diff dirname dpkg dpkg-deb dpkg-query du echo env false find flock
 getconf getent git grep gzip head id install ionice ln ls mkdir mktemp mv nice openssl printf prlimit readlink rm
@@ -57,6 +59,8 @@ def ordinary_user(environment):
         account = pwd.getpwnam(USER)
         copy_source(home / "lucid")
         subprocess.run(["chown", "-hR", f"{account.pw_uid}:{account.pw_gid}", home], check=True)
+        if os.path.exists(DISTRIBUTION_PYTHON):  # ./lucid setup test has installed its venv module
+            variables["LUCID_PYTHON"] = DISTRIBUTION_PYTHON
         variables |= {"HOME": name, "USER": USER, "LOGNAME": USER}
         yield {
             "cwd": home / "lucid",

@@ -14,7 +14,7 @@ from tools.wheels import ROOT, pins
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 REQUIREMENTS = {requirement.name: requirement for requirement in map(Requirement, PROJECT["dependencies"])}
-LOCKED = pins((ROOT / "requirements-dev.lock").read_text())
+LOCKED = dict(pins((ROOT / "requirements-dev.lock").read_text()))
 SECTION = (ROOT / "docs/internals/architecture.md").read_text().split("### Private interfaces\n")[1].split("\n#")[0]
 PRIVATE_INTERFACES = [
     (library, re.findall(r"`(tests/.+?)`", row)) for library, row in re.findall(r"^\| `(.+?)` (.+)", SECTION, re.M)

@@ -3,6 +3,11 @@
 import re
 import tomllib
 
+import pytest
+from packaging.requirements import Requirement
+
+from node.updates import build
+from node.updates.debian import PYTHONS
 from tools.wheels import ROOT, digest, pins, recorded
 
 RUN, DEV = ((ROOT / name).read_text() for name in ("requirements.lock", "requirements-dev.lock"))
@@ -25,22 +30,25 @@ def test_lock_lists_pins_with_hashes_and_no_index() -> None:
 
 
 def test_development_lock_only_adds_to_runtime_lock() -> None:
-    assert pins(RUN).items() < pins(DEV).items()
+    assert set(pins(RUN)) < set(pins(DEV))
 
 
 def test_every_declared_dependency_is_locked() -> None:
     extras = PROJECT["optional-dependencies"]
-    assert names(PROJECT["dependencies"]) | names(extras["build"]) <= pins(RUN).keys()
-    assert names(extras["cluster"]) | names(extras["dev"]) - {"lucid-node"} <= pins(DEV).keys()
+    assert names(PROJECT["dependencies"]) | names(extras["build"]) <= dict(pins(RUN)).keys()
+    assert names(extras["cluster"]) | names(extras["dev"]) - {"lucid-node"} <= dict(pins(DEV)).keys()
     for name in FURTHER:
         declared = re.findall(r"^\w.*", (ROOT / f"{name}.in").read_text(), re.MULTILINE)
-        assert names(declared) <= pins((ROOT / f"{name}.lock").read_text()).keys()
+        assert names(declared) <= dict(pins((ROOT / f"{name}.lock").read_text())).keys()
 
 
-def test_only_libp2p_needs_a_compiler_and_it_changes_no_development_package() -> None:
-    libp2p = pins((ROOT / "tests/interop/libp2p.lock").read_text())
-    assert libp2p | pins(DEV) == pins(DEV) | libp2p
-    assert "fastecdsa" in libp2p.keys() - pins(DEV).keys()
+@pytest.mark.parametrize("python", PYTHONS)
+def test_each_python_gets_the_pins_that_pip_would_install(python: str) -> None:
+    """A Debian package with two versions of a library, or with none, would be built without an error."""
+    environment = {"python_version": python, "python_full_version": f"{python}.2"}
+    locked = map(Requirement, re.findall(r"^([a-z0-9].*) \\$", RUN, re.MULTILINE))
+    wanted = {f"{one.name}{one.specifier}" for one in locked if not one.marker or one.marker.evaluate(environment)}
+    assert build.pins(ROOT / "requirements.lock", python).keys() == wanted
 
 
 def test_wheel_record_matches_current_pins() -> None:
@@ -49,4 +57,4 @@ def test_wheel_record_matches_current_pins() -> None:
         "the dependencies changed since the last ./lucid audit: run it and commit what it says"
     )
     assert isinstance(record["missing"], list)
-    assert set(record["missing"]) <= pins(RUN).keys()
+    assert set(record["missing"]) <= dict(pins(RUN)).keys()

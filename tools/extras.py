@@ -12,10 +12,13 @@ from tools.script import LOG, PYTHON, ROOT, RUN, VENV, fail_with_log, report, su
 SEPARATE_LOCKS: Final = {
     # EELS (Ethereum's executable specification) and the OpenAPI client generator require older packages than Lucid.
     "oracle": "tests/oracle/requirements.lock",
+    "libp2p": "tests/interop/libp2p.lock",
     "selkies": "tests/bench/selkies.lock",
     "manual": "tools/manual/requirements.lock",  # Sphinx, which no installed Lucid needs
 }
-CONDA_PACKAGES: Final = {"mongodb": "mongodb>=7", "xpra": "xpra=6.2.2", "go": "go-nocgo>=1.26", "rust": "rust>=1.88"}
+NEED_COINCURVE: Final = ("oracle", "libp2p")
+"""These cannot be installed for Python 3.14, so they use the distribution's Python if that is older."""
+CONDA_PACKAGES: Final = {"mongodb": "mongodb>=7", "xpra": "xpra=6.2.2", "go": "go-nocgo>=1.26", "rust": "rust>=1.100"}
 PEER_BUILDS: Final = {
     "go": "go build -o {folder}/bin/go-peer .",
     "rust": "cargo install -q --locked --force --path . --root {folder} --target-dir {folder}/target",
@@ -38,8 +41,6 @@ def install_extra(part: str) -> None:
                 _build_peer(value)
             case "promtool":
                 _extract_promtool(value)
-            case "libp2p":
-                _add_libp2p()
             case _:
                 _compile_bytecode()
 
@@ -96,17 +97,14 @@ def _install_separately(name: str) -> None:
     """Install a lock file's packages into an environment of their own, .venv/NAME."""
     folder, digest = VENV / name, checksum((ROOT / SEPARATE_LOCKS[name]).read_bytes())
     if not _has_stamp(folder / "stamp", digest):
-        create_venv(PYTHON, folder)
+        create_venv(_python_with_coincurve() if name in NEED_COINCURVE else PYTHON, folder)
         install_locked(folder / "bin" / "python", SEPARATE_LOCKS[name])
         (folder / "stamp").write_text(f"{digest}\n", encoding="utf-8")
 
 
-def _add_libp2p() -> None:
-    """Add py-libp2p to the development packages, with which its lock file agrees."""
-    lock, stamp = "tests/interop/libp2p.lock", VENV / "libp2p-stamp"
-    if not _has_stamp(stamp, digest := checksum((ROOT / lock).read_bytes())):
-        install_locked(PYTHON, lock)
-        stamp.write_text(f"{digest}\n", encoding="utf-8")
+def _python_with_coincurve() -> Path:
+    older = (Path(f"/usr/bin/python3.{minor}") for minor in (13, 12, 11))
+    return next(filter(Path.exists, older), PYTHON) if (VENV / "lib" / "python3.14").exists() else PYTHON
 
 
 def _build_peer(language: str) -> None:

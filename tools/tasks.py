@@ -195,15 +195,7 @@ def lock(arguments: list[str]) -> None:
     oracle = ["--override", ".run/lock/override", "tests/oracle/requirements.in"]
     call(*resolve, *oracle, "-o", "tests/oracle/requirements.lock", *arguments)
     call(*resolve, "-o", "tests/bench/selkies.lock", *arguments, "tests/bench/selkies.in")
-    call(
-        *resolve,
-        "-c",
-        "requirements-dev.lock",
-        "-o",
-        "tests/interop/libp2p.lock",
-        *arguments,
-        "tests/interop/libp2p.in",
-    )
+    call(*resolve, "-o", "tests/interop/libp2p.lock", *arguments, "tests/interop/libp2p.in")
     call(*resolve, "-o", "tools/manual/requirements.lock", *arguments, "tools/manual/requirements.in")
     call(*resolve, "-o", "tools/uv.lock", *arguments, "tools/uv.in")
     shutil.rmtree(tools)

@@ -14,21 +14,21 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
+from node.updates import build
+from node.updates.debian import PYTHONS
+from pipeline.programs import python_command
+
 ROOT: Final = Path(__file__).parent.parent
-PYTHONS: Final = ("3.11", "3.12")
-"""The versions in Debian 12 and Ubuntu 24.04."""
 
 
-def pins(lock: str) -> dict[str, str]:
-    """Return the version of each package in the text of a lock file, by name."""
-    return dict(re.findall(r"^([a-z0-9][a-z0-9._-]*)==([^\s;\\]+)", lock, flags=re.MULTILINE))
+def pins(lock: str) -> list[tuple[str, str]]:
+    """Return the names and versions in the text of a lock file. A package's version may depend on Python's."""
+    return re.findall(r"^([a-z0-9][a-z0-9._-]*)==([^\s;\\]+)", lock, flags=re.MULTILINE)
 
 
 def digest(lock: str) -> str:
     """Return the SHA-256 of a lock file's sorted pins in hex, so that changed comments or hashes need no new check."""
-    return hashlib.sha256(
-        "\n".join(f"{name}=={version}" for name, version in sorted(pins(lock).items())).encode()
-    ).hexdigest()
+    return hashlib.sha256("\n".join(f"{name}=={version}" for name, version in sorted(pins(lock))).encode()).hexdigest()
 
 
 def recorded() -> dict[str, object]:
@@ -37,31 +37,20 @@ def recorded() -> dict[str, object]:
     return table
 
 
-def lacks_wheel(name: str, version: str, folder: Path) -> bool:
-    """Return whether the index has no wheel of this release for aarch64 with glibc 2.28 or newer."""
-    platforms = [f"--platform=manylinux{tag}_aarch64" for tag in ("_2_28", "_2_17", "2014")]
-    for python in PYTHONS:
-        command = [
-            sys.executable,
-            "-m",
-            "pip",
-            "download",
-            "-q",
-            "--disable-pip-version-check",
-            "--no-deps",
-            "--only-binary=:all:",
-        ]
-        command += [*platforms, f"--python-version={python}", f"--dest={folder}", f"{name}=={version}"]
-        if subprocess.run(command, check=False, stdin=subprocess.DEVNULL, capture_output=True).returncode:
-            return True
-    return False
+def lacks_wheel(pin: str, python: str, folder: Path) -> bool:
+    """Return whether the index has no wheel of NAME==VERSION for this Python on aarch64."""
+    platforms = [f"--platform=manylinux_{glibc}_aarch64" for glibc in build.GLIBC]
+    command = python_command("pip", "download", "-q", "--disable-pip-version-check", "--no-deps", "--only-binary=:all:")
+    command += [*platforms, "--platform=manylinux2014_aarch64", f"--python-version={python}", f"--dest={folder}", pin]
+    return bool(subprocess.run(command, check=False, stdin=subprocess.DEVNULL, capture_output=True).returncode)
 
 
 def main() -> int:
     """Print the result and compare it with the recorded one. Return 1 if the record must be updated."""
     lock = (ROOT / "requirements.lock").read_text()
     with tempfile.TemporaryDirectory(prefix="lucid-wheels-") as folder:
-        missing = [name for name, version in sorted(pins(lock).items()) if lacks_wheel(name, version, Path(folder))]
+        needed = [(pin, python) for python in PYTHONS for pin in build.pins(ROOT / "requirements.lock", python)]
+        missing = sorted({pin.partition("==")[0] for pin, python in needed if lacks_wheel(pin, python, Path(folder))})
     record = {"pins": digest(lock), "missing": missing}
     print(f"{len(pins(lock))} packages; without a wheel for aarch64: {', '.join(missing) or 'none'}")
     if record == recorded():

@@ -40,7 +40,8 @@ def _count(number: int, subject: str) -> str:
 
 
 def _best(forecast: Row, subject: str) -> Row:
-    return next(row for row in forecast[subject] if row[subject] == forecast["best"][subject])
+    rows: list[Row] = forecast[subject]
+    return next(row for row in rows if row[subject] == forecast["best"][subject])
 
 
 def _who(row: Row) -> str:

@@ -225,7 +225,8 @@ def parse(table: dict[str, Any], path: Path, other_keys: Sequence[str]) -> Netwo
         wrong.append(f"network is {file!r}: must be the name of a file")
     if wrong:
         raise UnknownScenarioError(f"{path}: {'; '.join(wrong)}")
-    network = NetworkDescription(**table | {"network": file and str(path.parent / file)})
+    values: dict[str, Any] = table | {"network": file and str(path.parent / file)}
+    network = NetworkDescription(**values)
     network = _with_parameters(network, settings, path)
     if file and "replicas" not in table:
         network = replace(network, replicas=network_rules.storage_options_of(Path(network.network))["copies"])

@@ -62,7 +62,9 @@ PHRASE, SAMPLE, PLAYED, FILE = (f"{DISK}/{name}" for name in ("phrase", "recorde
 SAMPLE_BYTES: Final = 3_000_000
 WELL_S: Final = 5
 """The health check period of an update. A real node uses a minute."""
-MINOR: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
+MINOR: Final = debian.local_python()
+_CAN_REPACK: Final = f"3.{sys.version_info.minor}" == MINOR
+"""Whether the libraries of this environment fit the package, so that none has to be downloaded."""
 WITHIN: Final = "--within"
 _UPDATER: Final = f"{systemd_units.NAME}.service"
 _OWNER: Final = ("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
@@ -84,7 +86,9 @@ _CRASHES: Final = b'raise RuntimeError("this release is bad, for the drill")\n'
 def build_wheels(checkout: Path, into: Path) -> list[Path]:
     """Build Lucid's wheel, then one for each dependency in requirements.lock. Raises UnavailableError or UsageError."""
     made = [build.own_wheel(checkout, into)]
-    for pin in build.pins(checkout / "requirements.lock"):
+    if not _CAN_REPACK:
+        return [*made, *debian.dependency_wheels(checkout, MINOR, platform.machine())]
+    for pin in build.pins(checkout / "requirements.lock", MINOR):
         name, _, version = pin.partition("==")
         made.append(into / f"{name.replace('-', '_')}-{version}-py3-none-any.whl")
         with ZipFile(made[-1], "w") as archive:
@@ -417,6 +421,9 @@ def main() -> int:
         if not getattr(args, WITHIN.strip("-")):
             if subprocess.run(["unshare", "--net", "true"], capture_output=True, check=False).returncode:
                 raise ContainerUnavailableError("namespaces are not permitted here, as in most containers")
+            if not _CAN_REPACK:
+                console.say(f"Fetching the libraries for Debian's Python {MINOR} …")
+                debian.dependency_wheels(ROOT, MINOR, platform.machine())
             # Use a network namespace with only loopback, so that no fault can reach the outside.
             inside = 'ip link set lo up; exec "$@"'
             again = python_command("node.testbed.drill", WITHIN, *sys.argv[1:])

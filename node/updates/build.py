@@ -4,6 +4,7 @@ Dependencies are downloaded as wheels, also for other architectures. One without
 this machine's, and reported otherwise.
 """
 
+import operator
 import re
 import subprocess
 import tomllib
@@ -26,7 +27,8 @@ AT_ONCE: Final = 8
 VIEWER_IN_WHEEL: Final = "node/sharing/page/viewer.html"
 AUDITOR_PAGE_IN_WHEEL: Final = "pipeline/proofs/page/verify.html"
 CHECKER_IN_WHEEL: Final = "pipeline/proofs/lucid_check.py"
-_ONLY_BELOW: Final = re.compile(r" ; python_full_version < '3\.(\d+)' +--")
+_VERSION_MARKER: Final = re.compile(r"python_full_version (<|>=|==) '3\.(\d+)")
+_COMPARISONS: Final = {"<": operator.lt, ">=": operator.ge, "==": operator.eq}
 _PIP: Final = tuple(python_command("pip", "--disable-pip-version-check", "--no-input", "-q"))
 
 
@@ -46,11 +48,12 @@ def _no_checkout(folder: Path) -> str:
 def pins(lock: Path, python: str = "3.11") -> dict[str, frozenset[str]]:
     """Return each pin of a lock file that a Python version needs, as NAME==VERSION with the SHA-256 of its files."""
     text = lock.read_text(encoding="utf-8").replace("\\\n", " ")
+    minor = int(python.partition(".")[2])
     pins = re.findall(r"^([a-z0-9][\w.-]*==[^\s;]+)(.*)$", text, re.MULTILINE)
     return {
         pin: frozenset(re.findall(r"--hash=sha256:([0-9a-f]{64})", rest))
         for pin, rest in pins
-        if not (below := _ONLY_BELOW.match(rest)) or int(python.partition(".")[2]) < int(below[1])
+        if all(_COMPARISONS[sign](minor, int(bound)) for sign, bound in _VERSION_MARKER.findall(rest))
     }
 
 

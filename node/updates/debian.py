@@ -7,6 +7,7 @@ import gzip
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from email.utils import formatdate
@@ -24,6 +25,8 @@ from pipeline import durable
 from pipeline.system_packages import packages_with_need
 
 FOLDER: Final = Path("/usr/lib/lucid-node")
+PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
+"""The versions in Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 26.04."""
 ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 MAINTAINER: Final = "Lucid packager <lucid-node@example.org>"
 """The package needs a maintainer's address. DEBFULLNAME and DEBEMAIL, as for Debian's own tools, give a real one."""
@@ -109,12 +112,27 @@ _LICENCE_CHARACTERS: Final = 60
 """A longer licence field is the licence's text, not its name."""
 
 
+def local_python() -> str:
+    """Return the version of Python, such as "3.11", for a package that can be installed on this machine.
+
+    A package runs on the distribution's interpreter, whereas a checkout may use one from elsewhere.
+    """
+    running = f"3.{sys.version_info.minor}"
+    default = Path(os.path.realpath("/usr/bin/python3")).name.removeprefix("python")
+    return default if default in PYTHONS and not Path(f"/usr/bin/python{running}").exists() else running
+
+
+def dependency_wheels(checkout: Path, python: str, machine: str) -> list[Path]:
+    """Return the pinned wheels of a package, which the checkout downloads once. Raises UnavailableError."""
+    kept = build.wheel_cache(checkout) / platform_of(python, machine)
+    return build.wheelhouse(checkout / "requirements.lock", python, machine, kept)
+
+
 def built(checkout: Path, python: str, machine: str, into: Path, man_pages: Mapping[str, str] | None = None) -> Path:
     """Build the package of a checkout from its pinned wheels. Raise UnavailableError or UsageError on failure."""
     version = build.version_of(checkout)
-    kept = build.wheel_cache(checkout)
-    own = build.own_wheel(checkout, kept)
-    wheels = build.wheelhouse(checkout / "requirements.lock", python, machine, kept / platform_of(python, machine))
+    own = build.own_wheel(checkout, build.wheel_cache(checkout))
+    wheels = dependency_wheels(checkout, python, machine)
     return package(version, python, machine, [own, *wheels], into, man_pages=man_pages)
 
 

@@ -92,8 +92,8 @@ class NodeUpdater:
             self._run(now, progress)
         finally:
             self.run_at_boot(self.versions.state().trial is not None)
-            for switch in reversed(_since(self.versions.state().history, known)):
-                queue_alert(self.home, _alert(switch))
+            for made in reversed(_since(self.versions.state().history, known)):
+                queue_alert(self.home, _alert(made))
         return self.versions.running != before
 
     def _run(self, now: Millis, progress: DownloadProgress) -> None:

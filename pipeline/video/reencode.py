@@ -97,7 +97,7 @@ def main() -> None:
     options = parser.parse_args()
     try:
         with av.open("pipe:0", format="mp4") as source:
-            frames = ((round(frame.time * boxes.TIMESCALE), frame) for frame in source.decode(video=0))
+            frames = ((round((frame.time or 0) * boxes.TIMESCALE), frame) for frame in source.decode(video=0))
             selected = select(frames, options.start, options.end, blank=options.blank)
             sys.stdout.buffer.writelines(encode(selected, "yuv420p", _OPTIONS))
     except av.FFmpegError as problem:

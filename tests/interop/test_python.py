@@ -1,7 +1,6 @@
 """The manual's py-libp2p program joins a devnet at the address that `status` prints, and decodes its blocks."""
 
 import re
-import sys
 import tempfile
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from tests.system.waiting import awaited, within
 
 pytestmark = pytest.mark.system
 
+PYTHON = ROOT / ".venv/libp2p/bin/python"
 PAGE = (ROOT / "docs/reference/python.md").read_text().partition("## Write another peer\n")[2]
 (PROGRAM,) = re.findall(r"```python\n(.*?)```", PAGE, re.S)
 SHOWN_STATUS, SHOWN_BLOCKS = (PAGE[slice(*command.output)] for command in commands(PAGE))
@@ -35,7 +35,6 @@ async def output_of(command):
     return done.stdout.decode()
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="py-libp2p cannot be installed on Python 3.14")
 async def test_example_finds_a_peer_and_decodes_the_blocks_that_the_node_stored():
     assert not re.search(r"^(from|import) (consensus|node|pipeline|netsim)\b", PROGRAM, re.M)
     with tempfile.TemporaryDirectory(prefix="dp-") as folder:  # socket paths are limited to 107 bytes
@@ -46,7 +45,7 @@ async def test_example_finds_a_peer_and_decodes_the_blocks_that_the_node_stored(
             status, other = await typed(first.path, "status"), await typed(second.path, "status")
             (address,) = status["libp2p_addresses"]
             text = await output_of(python_command("node", "--home", first.path, "status", "--verbose"))
-            printed = await output_of([sys.executable, "-I", "-c", PROGRAM, address, status["network_id"]])
+            printed = await output_of([PYTHON, "-I", "-c", PROGRAM, address, status["network_id"]])
 
         assert matches(SHOWN_STATUS, text)
         assert f"libp2p     {address}\n" in text

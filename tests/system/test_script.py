@@ -25,6 +25,7 @@ ORACLE = "tests/oracle/requirements.lock"
 LOCKED = (
     "pipeline/system_packages.txt",
     "lucid",
+    ".python-version",
     "pyproject.toml",
     "requirements.lock",
     "requirements-dev.lock",
@@ -268,7 +269,7 @@ def test_npm_packages_are_installed_once_for_component_tests(machine: Machine) -
     assert away.returncode == 3
     assert "the npm index is away" in away.stderr
     assert "npm could not install" in away.stderr.splitlines()[-1]
-    for expected in ([*npm, "pip libp2p.lock", *["venv", "pip requirements.lock"] * 2, test], [test]):
+    for expected in ([*npm, "venv", "pip libp2p.lock", *["venv", "pip requirements.lock"] * 2, test], [test]):
         assert machine.lucid("test", "component").returncode == 0
         assert machine.called() == expected
     for folder, there in zip(folders, installed, strict=True):
@@ -358,7 +359,7 @@ def test_unusable_python_is_named_in_error(machine: Machine) -> None:
 @pytest.mark.parametrize("folder", ["usr-bin", "programs"])
 def test_python_is_found_and_used_by_its_versioned_name(machine: Machine, tmp_path: Path, folder: str) -> None:
     script = machine.project / "lucid"
-    script.write_text(script.read_text().replace("/usr/bin/python", f"{tmp_path}/usr-bin/python"))
+    script.write_text(re.sub("/usr(/local)?/bin/python", f"{tmp_path}/usr-bin/python", script.read_text()))
     (tmp_path / folder).mkdir(exist_ok=True)
     for name in ("python3.11", "python3.12", "python3.13"):  # hide those of this machine
         (machine.programs / name).symlink_to("/bin/false")

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import fields
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import trio
 
@@ -30,7 +31,7 @@ from pipeline.proofs.rights import RIGHT_NAMES, Right
 def run_share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record and share a desktop until the session ends."""
     is_attended = console.is_interactive and not (args.allow or console.as_json or args.detach)
-    options = {field.name: getattr(args, field.name) for field in fields(ShareRequest)} | {
+    options: dict[str, Any] = {field.name: getattr(args, field.name) for field in fields(ShareRequest)} | {
         "policy": policy_from_options(args, console),
         "allow": tuple(map(Right, args.allow or ())),
         "admit": args.admit or ("ask" if is_attended else "auto"),

@@ -5,7 +5,6 @@ Each change to the repository takes effect once enough keys have signed it.
 
 import argparse
 import platform
-import sys
 from collections.abc import Sequence
 from functools import partial
 from hashlib import sha256
@@ -38,7 +37,6 @@ from node.wallet.passphrases import new_passphrase, open_data
 
 VAULT_BYTES_MAX: Final = 1 << 20
 ROOT_BYTES_MAX: Final = 512_000
-_PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
 
 
 def init_repository(args: argparse.Namespace, _home: Home, console: Console) -> int:
@@ -81,7 +79,7 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 def build_packages(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Build an unsigned Debian package and a wheel from this checkout."""
-    python = args.python or f"3.{sys.version_info.minor}"
+    python = args.python or debian.local_python()
     machine = args.platform or platform.machine()
     if machine not in debian.ARCHITECTURES:
         raise UsageError(f"there are no packages for {machine}: choose x86_64 or aarch64 with --platform")
@@ -259,7 +257,7 @@ def _define_build(parser: CommandParser) -> None:
         examples=["lucid-node release build --python 3.13"],
     )
     parser.add_argument("--out", metavar="DIR", default="dist", help="where to write them (default: dist)")
-    parser.add_argument("--python", metavar="X.Y", choices=_PYTHONS, help="3.11 to 3.14 (default: the one in use)")
+    parser.add_argument("--python", metavar="X.Y", choices=debian.PYTHONS, help="3.11 to 3.14 (default: this system's)")
     parser.add_argument(
         "--platform", metavar="CPU", choices=debian.ARCHITECTURES, help="x86_64 or aarch64 (default: this machine's)"
     )
@@ -282,7 +280,7 @@ def _define_publish(parser: CommandParser) -> None:
         "--python",
         metavar="X.Y",
         action="append",
-        choices=_PYTHONS,
+        choices=debian.PYTHONS,
         help="3.11 to 3.14; can be repeated (default: 3.11, as in Debian 12)",
     )
     parser.add_argument(

@@ -23,8 +23,8 @@ _CHANGED: Final = 1
 _POINTER_BYTES: Final = ctypes.sizeof(ctypes.c_void_p)
 _FIRST_FIELD: Final = object.__basicsize__ + _POINTER_BYTES
 """The offset of the first field of a PyAV object, after Cython's table of methods."""
-_KNOWN_LIBAVCODEC: Final = 62
-"""The major version with these hints, whose private data of the encoder is a pointer and then x264's parameters."""
+_KNOWN_LIBAVCODEC: Final = (62, 63)
+"""The major versions with these hints, whose private data of the encoder is a pointer and then x264's parameters."""
 
 
 def _load_libraries() -> Any:
@@ -38,7 +38,7 @@ def _load_libraries() -> Any:
         libraries.x264_param_parse.argtypes = [ctypes.c_void_p, ctypes.c_char_p, ctypes.c_char_p]
     except (AttributeError, OSError):
         return None
-    return libraries if av.library_versions["libavcodec"][0] == _KNOWN_LIBAVCODEC else None
+    return libraries if av.library_versions["libavcodec"][0] in _KNOWN_LIBAVCODEC else None
 
 
 _libraries: Final = _load_libraries()

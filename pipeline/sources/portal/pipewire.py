@@ -16,6 +16,7 @@ from math import inf
 from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from pipeline.sources.pointer import PointerShape
 from pipeline.sources.portal import libpipewire, pods
@@ -56,7 +57,8 @@ class VideoStream:
         self._library = library = load_library()
         self._format: pods.VideoFormat | None = None
         self._origin = (0, 0)
-        self._newest = self._taken = np.zeros((0, 0, 4), np.uint8)
+        self._newest: NDArray[np.uint8] = np.zeros((0, 0, 4), np.uint8)
+        self._taken = self._newest
         # The library keeps pointers to both.
         self._hook = create_string_buffer(_HOOK_BYTES)
         self._events = libpipewire.StreamEvents(

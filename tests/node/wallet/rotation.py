@@ -14,11 +14,8 @@ from typing import Any
 from node.wallet.rotation import rotate
 from node.wallet.vault import Secrets, open_vault
 
-WATCHED = ("rotation.py", "durable.py", "pathlib.py", "_local.py", "_abc.py")
-"""Files whose calls into C are kill points; between two of them nothing reaches the disk.
-
-In Python 3.13, pathlib is a package that consists of the last two.
-"""
+WATCHED = ("/rotation.py", "/durable.py", "/pathlib")
+"""Parts of the paths of the files whose calls into C are kill points; between two of them nothing reaches the disk."""
 
 
 def killed_before(call: int, vault: Path) -> bool:
@@ -29,7 +26,7 @@ def killed_before(call: int, vault: Path) -> bool:
 
         def count(frame: FrameType, event: str, _what: Any) -> None:
             nonlocal made
-            if event == "c_call" and Path(frame.f_code.co_filename).name in WATCHED:
+            if event == "c_call" and any(part in frame.f_code.co_filename for part in WATCHED):
                 made += 1
                 if made == call:
                     os.kill(os.getpid(), signal.SIGKILL)
