@@ -118,10 +118,13 @@ async def check_minimised_signs_nothing(window):
     await window.until("acks.filter(([hidden]) => hidden).length > 2")
     assert await window.page.run("return acks.filter(([hidden, length]) => hidden && length === 4)") == []
     await window.xdotool("windowactivate", "--sync", frame)
+    await window.until("!document.hidden && document.hasFocus()")
 
 
 async def check_second_tab(window, url):
-    await window.xdotool("key", "ctrl+t", "sleep", 1, "key", "ctrl+l")
+    await window.xdotool("key", "ctrl+t")
+    await window.until("document.hidden")
+    await window.xdotool("sleep", 1, "key", "ctrl+l")
     await window.xdotool("type", url)
     await window.xdotool("key", "Return")
     await window.until("$('state').textContent.includes('another tab')")
