@@ -13,11 +13,12 @@ SEPARATE_LOCKS: Final = {
     # EELS (Ethereum's executable specification) and the OpenAPI client generator require older packages than Lucid.
     "oracle": "tests/oracle/requirements.lock",
     "libp2p": "tests/interop/libp2p.lock",
+    "released": "requirements.lock",  # for the programs of the oldest releases
     "selkies": "tests/bench/selkies.lock",
     "manual": "tools/manual/requirements.lock",  # Sphinx, which no installed Lucid needs
 }
-NEED_COINCURVE: Final = ("oracle", "libp2p")
-"""These cannot be installed for Python 3.14, so they use the distribution's Python if that is older."""
+NEED_COINCURVE: Final = ("oracle", "libp2p", "released")
+"""coincurve has no wheel for Python 3.14, so these use the distribution's Python if that is older."""
 CONDA_PACKAGES: Final = {"mongodb": "mongodb>=7", "xpra": "xpra=6.2.2", "go": "go-nocgo>=1.26", "rust": "rust>=1.100"}
 PEER_BUILDS: Final = {
     "go": "go build -o {folder}/bin/go-peer .",

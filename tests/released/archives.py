@@ -13,6 +13,9 @@ import zstandard
 from pipeline import linux_calls
 
 _HERE: Final = Path(__file__).parent
+_NEED_COINCURVE: Final = ("7bd35fb", "c0da4dcd")
+_PYTHON_WITH_COINCURVE: Final = _HERE.parent.parent / ".venv/released/bin/python"
+"""It has Lucid's libraries, also where this environment's Python has no coincurve."""
 _FILTER: Final = getattr(tarfile, "data_filter", None)  # not available in Debian 12's Python
 CLOCK_SHIFT: Final = """
 import time
@@ -52,14 +55,14 @@ def unpack_data(release: str, folder: Path) -> None:
 
 
 def unpack_program(folder: Path) -> list[str]:
-    """Extract the packages of release 7bd35fb, and return the command that runs it in this environment.
+    """Extract the packages of release 7bd35fb, and return the command that runs it.
 
     They are stored as a `git archive`, so that tests also run in a checkout without history.
     """
     with tarfile.open(_HERE / "7bd35fb-source.tar.xz") as archive:
         archive.extraction_filter = _FILTER
         archive.extractall(folder)
-    return _command(folder)
+    return _command("7bd35fb", folder)
 
 
 def check_out_program(release: str, folder: Path, *more_packages: str) -> list[str]:
@@ -68,7 +71,7 @@ def check_out_program(release: str, folder: Path, *more_packages: str) -> list[s
     packages = ("consensus", "contracts", "node", "pipeline", *more_packages)
     archive = subprocess.check_output(["git", "archive", release, *packages], cwd=_HERE.parent.parent)
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
-    return _command(folder)
+    return _command(release, folder)
 
 
 def declare_version(folder: Path, release: str) -> None:
@@ -79,7 +82,11 @@ def declare_version(folder: Path, release: str) -> None:
     (about / "METADATA").write_text(metadata)
 
 
-def _command(folder: Path) -> list[str]:
+def _command(release: str, folder: Path) -> list[str]:
+    python = sys.executable
+    if release in _NEED_COINCURVE:
+        python = str(_PYTHON_WITH_COINCURVE)
+        declare_version(folder, distribution("lucid-node").version)  # Lucid is not installed there
     shutil.copy(linux_calls.__file__, folder)
     (folder / "sitecustomize.py").write_text(_LINUX_CALLS)
-    return ["env", f"PYTHONPATH={folder}", sys.executable, "-P", "-m", "node"]
+    return ["env", f"PYTHONPATH={folder}", python, "-P", "-m", "node"]

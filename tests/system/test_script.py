@@ -269,7 +269,7 @@ def test_npm_packages_are_installed_once_for_component_tests(machine: Machine) -
     assert away.returncode == 3
     assert "the npm index is away" in away.stderr
     assert "npm could not install" in away.stderr.splitlines()[-1]
-    for expected in ([*npm, "venv", "pip libp2p.lock", *["venv", "pip requirements.lock"] * 2, test], [test]):
+    for expected in ([*npm, "venv", "pip libp2p.lock", *["venv", "pip requirements.lock"] * 3, test], [test]):
         assert machine.lucid("test", "component").returncode == 0
         assert machine.called() == expected
     for folder, there in zip(folders, installed, strict=True):
