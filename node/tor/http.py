@@ -312,6 +312,10 @@ class _SocketStream(httpcore.NetworkStream):
         try:
             with self._noting_silence():
                 return self._socket.recv(max_bytes)
+        except BrokenPipeError:
+            # The server has closed without ending TLS, and a recent OpenSSL could not send its alert about that. Older
+            # ones report the end of the stream. A body that is shorter than announced is refused either way.
+            return b""
         except OSError as error:
             raise httpcore.ReadError(str(error)) from error
 

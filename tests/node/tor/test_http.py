@@ -3,7 +3,8 @@
 import socket
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, nullcontext, suppress
 from pathlib import Path
 
 import pytest
@@ -87,6 +88,24 @@ def test_tls_verifies_issuer_and_host_name(short: Path, monkeypatch: pytest.Monk
             assert client.request("PUT", "https://storage.example/", {}, data, max_bytes=len(data)).body == data
             with pytest.raises(UntrustedCertificateError, match="mismatch"):
                 client.request("GET", "https://other.example/", {}, max_bytes=0)
+
+
+@pytest.mark.parametrize(("length", "is_whole"), [(b"", True), (b"content-length: 5\r\n", False)])
+def test_server_may_close_without_ending_tls(short: Path, monkeypatch: pytest.MonkeyPatch, length, is_whole) -> None:
+    """That ends a body without a length, and cuts one that is shorter than announced."""
+    tls, (ours, theirs) = server_context(short / "pem", "time.example"), socket.socketpair()
+    monkeypatch.setenv("SSL_CERT_FILE", str(short / "pem"))
+    monkeypatch.setattr(http, "plain_socket", lambda *_: ours)
+
+    def respond() -> None:
+        with tls.wrap_socket(theirs, server_side=True) as secured:
+            secured.recv(4096)
+            secured.sendall(b"HTTP/1.0 200 OK\r\n" + length + b"\r\nbody")
+
+    with ThreadPoolExecutor() as threads, closing(HttpClient(short, "test", 60)) as client:
+        threads.submit(respond)
+        with nullcontext() if is_whole else pytest.raises(HttpError):
+            assert client.request("GET", "https://time.example/", {}, max_bytes=5).body == b"body"
 
 
 @pytest.mark.parametrize("step", ["dial", "tls", "upload", "response"])
