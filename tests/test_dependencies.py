@@ -1,15 +1,17 @@
 """The version bounds in pyproject.toml: the lowest versions work, and private interfaces have an upper bound."""
 
+import os
 import re
 import subprocess
 import sys
-import sysconfig
 import tomllib
 
 import pytest
 from packaging.requirements import Requirement
 
 from tests.__main__ import environment
+from tests.ordinary_user import DISTRIBUTION_PYTHON
+from tools.environment import install_locked
 from tools.wheels import ROOT, pins
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -87,8 +89,10 @@ def test_lowest_versions_work(tmp_path):
     def run(*command):
         subprocess.run(command, cwd=ROOT, env=environment(), stdin=subprocess.DEVNULL, check=True)
 
-    python = tmp_path / "bin/python"
-    run(sys.executable, "-m", "venv", tmp_path)
+    python, tools = tmp_path / "bin/python", tmp_path / "tools"
+    for folder in (tmp_path, tools):  # the lowest versions have no wheels for the newest Python
+        run(os.path.realpath(DISTRIBUTION_PYTHON), "-m", "venv", folder)
+    install_locked(tools / "bin/python", "requirements-dev.lock")
     packages = map(lowest, REQUIREMENTS.values())
     run(python, "-m", "pip", "install", "-q", "--no-compile", "--disable-pip-version-check", "-e", ROOT, *packages)
     run(python, "-c", IMPORT_EVERYTHING)
@@ -96,7 +100,8 @@ def test_lowest_versions_work(tmp_path):
         run(writer, "-c", EDIT_INDEX, tmp_path / "index")
         run(reader, "-c", READ_INDEX, tmp_path / "index")
     (site_packages,) = tmp_path.glob("lib/*/site-packages")
-    (site_packages / "test_tools.pth").write_text(sysconfig.get_path("purelib"))  # searched after the lowest versions
+    (test_tools,) = tools.glob("lib/*/site-packages")
+    (site_packages / "test_tools.pth").write_text(str(test_tools))  # searched after the lowest versions
     tests = sorted({*LIBRARY_TESTS, *(test for _, tests in PRIVATE_INTERFACES for test in tests)})
     # An old library may use what a newer one has deprecated.
     run(python, "-m", "pytest", "-q", "-rfEs", "-m", "not long", "-W", "ignore::DeprecationWarning", *tests)
