@@ -36,7 +36,7 @@ import trio
 
 from node.alerts.channels import WebhookAlert
 from node.appliance.installed_versions import DEFAULT_DIRECTORY, UpdateState, Versions
-from node.appliance.release_info import Release, RolloutStage, Wheelhouse, current_platform
+from node.appliance.release_info import Release, RolloutStage, Wheelhouse, platform_of
 from node.appliance.unit import NAME
 from node.control.client import ask
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
@@ -127,7 +127,7 @@ class DrillPublisher:
         """Publish a release that every node installs at once. The dependencies are uploaded with the first release."""
         first = [] if self.folder.releases() else packages
         now = wall_ms()
-        house = Wheelhouse(current_platform(), tuple(file.name for file in (own, *packages)))
+        house = Wheelhouse(platform_of(MINOR, platform.machine()), tuple(file.name for file in (own, *packages)))
         made = Release(version, now, now, (RolloutStage(0, 100),), (house,))
         self.folder.list_releases(lambda known: (made, *known), [own, *first])
         self.folder.sign(self._signers)

@@ -54,7 +54,7 @@ impl Messages {
     }
 
     /// Wait until the next planned message is due, or for ever if there is none.
-    pub fn next_due(&self) -> impl Future<Output = ()> {
+    pub fn next_due(&self) -> impl Future<Output = ()> + use<> {
         let seconds = self.plan.front().map(|(_, at)| at - monotonic());
         async move {
             match seconds {
