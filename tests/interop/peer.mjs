@@ -36,7 +36,10 @@ const open = data => {
   const { value, signature } = strictly(data)
   return { ...strictly(value), signature, signed: Buffer.concat([Buffer.from('lucid/value/v1'), bytes(network), value]) }
 }
+// The library validates a value before it sends it, so a forger has to accept its own.
+const forgeries = new Set()
 const validate = async (name, data) => {
+  if (forgeries.has(hex(data))) return
   const { author, name: suffix, expiry, signature, signed } = open(data)
   if (hex(name) !== hex(Buffer.concat([Buffer.from('/signed/'), author, suffix]))) throw new Error('another key than its own')
   if (expiry <= Date.now()) throw new Error('expired')
@@ -91,7 +94,8 @@ const actions = {
   subscribers: async ({ topic }) => node.services.pubsub.getSubscribers(topic).map(key),
   contacts: async () => node.services.dht.routingTable.size,
   // The peers that echoed the value, which is how a server confirms that it stored it.
-  put: async ({ name, value }) => {
+  put: async ({ name, value, forged }) => {
+    if (forged) forgeries.add(value)
     const kept = []
     const errors = []
     for await (const event of node.services.dht.put(bytes(name), bytes(value))) {

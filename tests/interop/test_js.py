@@ -152,7 +152,7 @@ async def test_forged_dht_value_is_rejected_by_all_peers(cluster: MixedNetwork, 
     js, first = cluster.js, cluster.ours[0]
     key = key_of(first.id, b"name")
     forged = first.value(first.keys, b"truth").replace(b"truth", b"false")
-    put = partial(js.request, "put", name=key.hex(), value=forged.hex())
+    put = partial(js.request, "put", name=key.hex(), value=forged.hex(), forged=True)
     nursery.start_soon(put)  # it gets no response, and its timeout is long
     for one in cluster.ours:
         await until(lambda one=one: one.rejected)  # type: ignore[misc]

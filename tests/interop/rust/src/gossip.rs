@@ -5,9 +5,9 @@ use std::future::Future;
 use std::time::Duration;
 
 use libp2p::{gossipsub, identity};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::{texts, Answer, Node};
+use crate::{Answer, Node, texts};
 
 /// The benchmark's messages start with their time and number (tests/bench/netload.py).
 const BENCH_TOPIC: &str = "bench";

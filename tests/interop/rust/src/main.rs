@@ -11,10 +11,10 @@ mod table;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
-use libp2p::swarm::{behaviour::toggle::Toggle, NetworkBehaviour, SwarmEvent};
+use libp2p::swarm::{NetworkBehaviour, SwarmEvent, behaviour::toggle::Toggle};
+use libp2p::{Multiaddr, Swarm, multiaddr::Protocol};
 use libp2p::{gossipsub, identify, identity, noise, ping, tcp, yamux};
-use libp2p::{multiaddr::Protocol, Multiaddr, Swarm};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use tokio::io::AsyncBufReadExt;
 
 type Answer = Result<Value, String>;

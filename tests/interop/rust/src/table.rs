@@ -1,7 +1,7 @@
 //! The peer's server of Lucid's DHT, and its requests.
 
-use libp2p::{identity, kad, swarm::SwarmEvent, StreamProtocol};
-use serde_json::{json, Value};
+use libp2p::{StreamProtocol, identity, kad, swarm::SwarmEvent};
+use serde_json::{Value, json};
 
 use crate::{Answer, Node, PartsEvent};
 
