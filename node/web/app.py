@@ -8,7 +8,7 @@ import trio
 from fastapi import Depends, FastAPI, Request
 from fastapi.dependencies.utils import get_flat_params
 from fastapi.params import Cookie, Header, Path
-from fastapi.responses import Response
+from fastapi.responses import JSONResponse, Response
 from fastapi.routing import APIRoute
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp
@@ -73,9 +73,15 @@ class _Files(StaticFiles):
         return answer
 
 
+async def _describe_api(request: Request) -> JSONResponse:
+    return JSONResponse(request.app.openapi())
+
+
 def make_app(home: Home, *, has_onion: bool = False) -> ASGIApp:
     """Build the application for one data directory. `has_onion` says that the daemon publishes it through Tor."""
-    app = FastAPI(title="Lucid node", docs_url=None, redoc_url=None)  # both pages load scripts from other hosts
+    app = FastAPI(title="Lucid node", openapi_url=None)  # FastAPI's documentation pages load scripts from other hosts
+    # FastAPI's own route is an API route in some versions, and would then need a declaration like Lucid's.
+    app.add_route("/openapi.json", _describe_api, include_in_schema=False)
     app.router.dependencies.append(Depends(check_query))
     app.state.ask, app.state.accounts = DaemonClient(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
