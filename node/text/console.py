@@ -100,7 +100,9 @@ class Console:
     def _print(self, text: str) -> None:
         self._clear_progress()
         try:
-            print(text, file=self.out, flush=True)
+            print(text, file=self.out)
+            # Python 3.14 handles no signal after a call with keywords, so Ctrl-C would wait for the next blocking call.
+            self.out.flush()
         except OSError as error:
             if self._on_failure is None:
                 raise _write_failure(error) from None
@@ -224,7 +226,8 @@ def _write_failure(error: OSError) -> Exception:
 
 def _try_write(stream: TextIO, text: str) -> None:
     with suppress(OSError):
-        print(text, end="", file=stream, flush=True)
+        stream.write(text)
+        stream.flush()
 
 
 def one_line(text: str) -> str:
