@@ -12,6 +12,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import chain, pairwise
 from multiprocessing.connection import Connection, Pipe, wait
 from pathlib import Path
@@ -90,10 +91,11 @@ class _Sender:
         self.send(self._config.hook.pytest_report_to_serializable(config=self._config, report=report))
 
     def send(self, data: object) -> None:
-        try:
+        with suppress(BrokenPipeError):  # the interrupt reached only the parent
             self._parent.send(data)
-        except BrokenPipeError:  # the interrupt reached only the parent
-            pytest.exit("the run was interrupted")
+            return
+        # Outside the handler: its traceback holds a buffer, about which Python 3.14 would complain at the exit.
+        pytest.exit("the run was interrupted")
 
     @pytest.hookimpl(trylast=True)  # after pytest has stopped capturing
     def pytest_internalerror(self, excrepr: object) -> None:

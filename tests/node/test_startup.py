@@ -49,7 +49,8 @@ def test_collector_resumes_after_a_failed_import():
         ("node.web.__main__", "Crypto pycrdt rlp"),
         ("node.daemon.wiring", "pycrdt eth_utils pydantic"),
         ("node.chain.worker", "eth_abi"),
-        ("node.tron.worker", "Crypto cryptography importlib.abc"),
+        ("node.tron.worker", "Crypto cryptography"),
+        ("consensus.module_aliases", "importlib.abc"),
     ],
 )
 def test_a_process_starts_without_the_code_that_it_may_never_use(program, unused):
