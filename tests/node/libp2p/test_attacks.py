@@ -147,7 +147,8 @@ async def test_peer_that_never_reads_responses_is_dropped(victim: AttackTarget, 
     await enemy.open(1, "/lucid/kad/1.0.0", prefix_length(b"ask") * 5000)
     await until(lambda: answers >= 2)
     link = victim.swarm._links[NodeId(keys_of(ATTACKER).public)]
-    for _ in range(10):
+    # If the kernel takes the whole window, the wait starts only when a periodic check sees the stalled stream.
+    for _ in range(12):
         mock_clock.jump(5)
         await victim.serves()
         if not victim.of_attacker(PeerLost):
