@@ -14,7 +14,7 @@ from pipeline import linux_calls
 
 _HERE: Final = Path(__file__).parent
 _NEED_COINCURVE: Final = ("7bd35fb", "c0da4dcd")
-_PYTHON_WITH_COINCURVE: Final = _HERE.parent.parent / ".venv/released/bin/python"
+PYTHON_WITH_COINCURVE: Final = _HERE.parent.parent / ".venv/released/bin/python"
 """It has Lucid's libraries, also where this environment's Python has no coincurve."""
 _FILTER: Final = getattr(tarfile, "data_filter", None)  # not available in Debian 12's Python
 CLOCK_SHIFT: Final = """
@@ -85,7 +85,7 @@ def declare_version(folder: Path, release: str) -> None:
 def _command(release: str, folder: Path) -> list[str]:
     python = sys.executable
     if release in _NEED_COINCURVE:
-        python = str(_PYTHON_WITH_COINCURVE)
+        python = str(PYTHON_WITH_COINCURVE)
         declare_version(folder, distribution("lucid-node").version)  # Lucid is not installed there
     shutil.copy(linux_calls.__file__, folder)
     (folder / "sitecustomize.py").write_text(_LINUX_CALLS)

@@ -31,6 +31,7 @@ from tests.node.alerts.receivers import receiver
 from tests.node.backup.fake_s3 import fake_s3
 from tests.node.tor.exits import exit_network
 from tests.pipeline.authorities import serving
+from tests.released.archives import PYTHON_WITH_COINCURVE
 from tests.system import installed_checks as checks
 from tests.system.booted import USER
 from tests.system.debian import NEEDS_ROOT, Debian, run
@@ -83,7 +84,7 @@ def released_package(commit: str, python: str, folder: Path) -> Path:
     shutil.copytree(ROOT / ".run/wheels", folder / ".run/wheels")
     if (folder / "tools/manual").exists():  # pip cannot set the checkout up while it is building it
         run(folder / "lucid", "setup", "manual")
-    return Path(run(sys.executable, "-c", BUILD_RELEASED, python, cwd=folder).strip())
+    return Path(run(PYTHON_WITH_COINCURVE, "-c", BUILD_RELEASED, python, cwd=folder).strip())
 
 
 @pytest.mark.parametrize("suite", ["trixie"], indirect=True)
