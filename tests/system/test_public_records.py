@@ -48,6 +48,8 @@ async def test_window_title_class_and_errors_stay_out_of_the_records(tmp_path) -
                 window.map()
                 connection.sync()
                 await awaited("picture", lambda: not recorder.figures.missing)
+                # The trail gets a gap when the video's writer reaches it, and takes no more after the breach.
+                await awaited("gap", lambda: recorder.figures.gaps)
                 window.destroy()
                 connection.sync()
                 await wait_for_missing(f"“{SECRET}” was closed")
