@@ -1,14 +1,15 @@
 """Linux's anonymous files and process descriptors, for every build of Python.
 
-Python leaves these calls out if the headers of its build lack them, as conda's do, whatever kernel it later runs on.
-The C library then makes the call.
+These calls are missing from a Python that was built against old headers, such as conda's, even on a new kernel.
+They then go through the C library.
 
 Source: memfd_create(2), pidfd_open(2), pidfd_send_signal(2), fcntl(2).
 """
 
 import os
 import signal
-from typing import Final
+from functools import cache
+from typing import Any, Final
 
 # Calls that were added since Linux 5.1 have the same number on x86-64 and arm64.
 _PIDFD_SEND_SIGNAL: Final = 424
@@ -19,12 +20,19 @@ _F_ADD_SEALS: Final = 1033
 _F_SEAL_SHRINK: Final = 2
 
 
-def call_libc(function: str, *arguments: object) -> int:
-    """Call a function of the C library, and return its result. Raises OSError."""
+@cache
+def _libc() -> Any:
     import ctypes  # slow to import, and most commands never get here
 
+    return ctypes.CDLL(None, use_errno=True)
+
+
+def call_libc(function: str, *arguments: object) -> int:
+    """Call a function of the C library, and return its result. Raises OSError."""
+    import ctypes
+
     words = (ctypes.c_long(argument) if isinstance(argument, int) else argument for argument in arguments)
-    result: int = ctypes.CDLL(None, use_errno=True)[function](*words)
+    result: int = _libc()[function](*words)
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result
@@ -40,7 +48,7 @@ def memfd_create(name: str, *, is_sealable: bool = False) -> int:
 
 def forbid_shrinking(memfd: int) -> None:
     """Keep everyone who has a sealable file from shortening it. Raises OSError."""
-    import fcntl  # Windows lacks it
+    import fcntl  # not available on Windows
 
     fcntl.fcntl(memfd, _F_ADD_SEALS, _F_SEAL_SHRINK)
 

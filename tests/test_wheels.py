@@ -42,6 +42,11 @@ def test_every_declared_dependency_is_locked() -> None:
         assert names(declared) <= dict(pins((ROOT / f"{name}.lock").read_text())).keys()
 
 
+def test_only_libp2p_needs_a_compiler() -> None:
+    libp2p = dict(pins((ROOT / "tests/interop/libp2p.lock").read_text()))
+    assert "fastecdsa" in libp2p.keys() - dict(pins(DEV)).keys()
+
+
 @pytest.mark.parametrize("python", PYTHONS)
 def test_each_python_gets_the_pins_that_pip_would_install(python: str) -> None:
     """A Debian package with two versions of a library, or with none, would be built without an error."""
