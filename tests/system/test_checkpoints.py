@@ -10,6 +10,7 @@ import pytest
 from consensus.history.handover_log import HAND_OVERS
 from node.home.data_directory import Home
 from node.joining.link import read_link
+from node.sessions.onchain.former_rows import FORMER
 from node.sessions.storage.store_location import engine
 from node.store import Delete, Put
 from tests.system.crash import answer, lucid
@@ -80,6 +81,9 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
                 later = (await homes.until(0, bool))[-1]["chain"]["final_hour"] + 8
             await homes.until(0, lambda reply: reply["chain"]["final_hour"] >= later)
             shutil.rmtree(homes.path(2) / "chain")
+            async with engine(Home(homes.path(2))) as store:  # saved anchors would prove the session without a block
+                await store.commit([Delete(FORMER, key) async for key, _ in store.scan(FORMER)])
+            await typed(homes.path(2), "verify", own, "--require", "final", expected=1)
             async with homes.daemon(2):  # the next checkpoint is after its session, whose blocks it fetches again
                 await awaited(
                     "proof",
