@@ -133,12 +133,17 @@ async def record(
     participants: Sequence[Participant] = (),
     begun: Callable[[], None] = lambda: None,
     on_failure: Callable[[Exception], None] = lambda _error: None,
+    on_stream_end: Callable[[Stream], None] = lambda _stream: None,
+    breaches: Sequence[Exception] = (),
 ) -> Manifest:
     """Record until the sources end or `stop` is set, then store and return the session's manifest.
 
     A source may also be the descriptor of a regular file. When one source ends or fails, `stop` is set for the others.
     `exact` means that the video stream is unstructured data. `cut_points` pads the streams for excerpts, and requires
     the fragments of a desktop's sources. The caller may append to `notes` and `participants` until the end.
+
+    `on_stream_end` is called once `noted` has had all gaps of a stream. A caller that sets `stop` because of a fault
+    appends it to `breaches`, so that the manifest gives it as the reason, whatever else fails during the shutdown.
 
     Raises SessionNotClosedError, NoSpaceError or OSError if the manifest cannot be stored. The session then stays open
     for recovery.
@@ -176,11 +181,11 @@ async def record(
         nursery.start_soon(_write_heads, beat, heads, writers, storage.ledger, now, failed)
         async with trio.open_nursery() as lines:
             for writer, source in zip(writers, sources.values(), strict=True):
-                lines.start_soon(_run_stream, writer, source, stop, now, failed)
+                lines.start_soon(_run_stream, writer, source, stop, now, failed, on_stream_end)
         for writer in writers:
             await writer.finish()
         beat.cancel()
-    return await _close(terms, storage.ledger, heads, writers, failures, notes, participants, now)
+    return await _close(terms, storage.ledger, heads, writers, [*breaches, *failures], notes, participants, now)
 
 
 async def _run_stream(
@@ -189,6 +194,7 @@ async def _run_stream(
     stop: trio.Event,
     now: Callable[[], Millis],
     failed: Callable[[Exception], None],
+    on_end: Callable[[Stream], None],
 ) -> None:
     """Connect one stream's source to its writer. When the stream ends for any reason, the session ends."""
     try:
@@ -204,6 +210,7 @@ async def _run_stream(
         failed(cause(errors))
     finally:
         stop.set()
+        on_end(writer.stream)
 
 
 async def _feed(source: Source, send: trio.MemorySendChannel[Piece], failed: Callable[[Exception], None]) -> None:

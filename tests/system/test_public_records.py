@@ -1,5 +1,6 @@
 """A secret in the texts of a real desktop reaches the encrypted audit trail, and none of the signed records."""
 
+import json
 from contextlib import closing
 from dataclasses import replace
 
@@ -48,8 +49,6 @@ async def test_window_title_class_and_errors_stay_out_of_the_records(tmp_path) -
                 window.map()
                 connection.sync()
                 await awaited("picture", lambda: not recorder.figures.missing)
-                # The trail gets a gap when the video's writer reaches it, and takes no more after the breach.
-                await awaited("gap", lambda: recorder.figures.gaps)
                 window.destroy()
                 connection.sync()
                 await wait_for_missing(f"“{SECRET}” was closed")
@@ -62,5 +61,7 @@ async def test_window_title_class_and_errors_stay_out_of_the_records(tmp_path) -
     assert (manifest.reason, recorder.figures.failure) == (wording.OTHER_APPLICATION, f"{SECRET} came to the front")
     chunks = disk.ledger.chunks
     trail = b"".join(stream_bytes(opening, chunks, Stream.AUDIT, params.secret, lambda chunk: disk.read(chunk.file)))
-    for private in (b"is hidden or minimised: bring it back", f"{SECRET} came to the front".encode()):
-        assert private in trail
+    for private in ("is hidden or minimised: bring it back", "was closed", f"{SECRET} came to the front"):
+        assert private.encode() in trail
+    gaps = [event for event in map(json.loads, trail.splitlines()) if event["k"] == "gap" and "stream" in event]
+    assert [(event["t"], event["until"]) for event in gaps] == [(gap.first, gap.last) for gap in manifest.gaps]

@@ -167,8 +167,7 @@ class Recorder:
         self._subscriptions = list[_Subscription]()
         self._segment_start: Fragment | None = None
         self._missing_changed = trio.Event()
-        self.breached: SourceLostError | None = None
-        """The policy violation that ended the session, if any."""
+        self._breaches = list[SourceLostError]()
         self.failure = ""
         """The public reason of the failure that ended the session, if any."""
         self.is_out_of_space = False
@@ -182,6 +181,7 @@ class Recorder:
         """The function that appends a line to the audit trail."""
         self._interruptions = deque[tuple[GapNote, set[Stream]]](maxlen=len(Stream))
         self._trail_released: trio.Event | None = None
+        self._stream_ends = dict[Stream, trio.Event]()
         self._guest_input = AuditBuffer(self.now, WINDOW_MS)
         self.guest_sources = GuestSources()
 
@@ -219,6 +219,11 @@ class Recorder:
     def paused(self) -> str:
         """The reason for the current pause; empty if not paused."""
         return self._breaks.paused
+
+    @property
+    def breached(self) -> SourceLostError | None:
+        """The policy violation that ended the session, if any."""
+        return next(iter(self._breaches), None)
 
     @property
     def is_quiet(self) -> bool:
@@ -280,6 +285,7 @@ class Recorder:
         `begun` is called after the opening is stored and before capture starts.
         """
         self.figures.started = of.opening.started
+        self._stream_ends = {stream: trio.Event() for stream in subject.sources}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._breaks.watch)
             if self.portal is not None:
@@ -299,6 +305,8 @@ class Recorder:
                 participants=self.participants,
                 begun=begun,
                 on_failure=self.fail,
+                on_stream_end=lambda stream: self._stream_ends[stream].set(),
+                breaches=self._breaches,
             )
             nursery.cancel_scope.cancel()
         return manifest
@@ -317,10 +325,15 @@ class Recorder:
             released.set()
 
     async def _wait_for_last_event(self) -> None:
+        """Wait until nothing more can be added to the audit trail, which is therefore the last stream to end."""
         await self.stop.wait()
         if self._trail_released is not None:
             with trio.move_on_after(HOLD_S):
                 await self._trail_released.wait()
+        # A stream reports a gap only when that is over, so one that is still open arrives after `stop`.
+        for stream, ended in self._stream_ends.items():
+            if stream is not Stream.AUDIT:
+                await ended.wait()
 
     def count_input(self, kind: str, what: str, *, held: bool = False, origin: str = "") -> None:
         """Count a guest's press of a key class or button, for an audit trail that cannot observe it. Thread-safe."""
@@ -356,7 +369,8 @@ class Recorder:
     def breach(self, reason: Wording, detail: str = "") -> None:
         """End the session because of a policy violation, which the manifest records as an incident."""
         if not self.stop.is_set():
-            self.breached = SourceLostError(reason, detail)
+            self._breaches.append(SourceLostError(reason, detail))
+            self.figures.failure = self.figures.failure or str(self.breached)
             self.log_event("breach", reason=str(self.breached))
             self.stop.set()
 
@@ -567,8 +581,6 @@ class Recorder:
             await self._wait_for_last_event()
             lines.close()
         await emit(line("end", self.now()))
-        if self.breached:
-            raise self.breached
 
     async def _guests_trail(self, display: str, send: trio.MemorySendChannel[Piece]) -> None:
         """Record the guests' actions and signatures, but nothing about the display's keys, buttons and windows."""
@@ -588,8 +600,6 @@ class Recorder:
                 fragment = Fragment(data, self.now(), self.now())
                 self._count_bytes(fragment)
                 await send.send(fragment)
-        if self.breached:
-            raise self.breached
 
     async def file(self, name: str) -> RecordingInput:
         """Return a file, or standard input for "-", as a recording input."""
