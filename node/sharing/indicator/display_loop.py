@@ -75,7 +75,7 @@ class DisplayLoop:
                 self._callbacks.warn(
                     "hotkey",
                     f"There is no hotkey to revoke all rights, because {hotkey.problem}: "
-                    "use the indicator's “Revoke rights” button, or type `deny`",
+                    "use the indicator's “Revoke all” button, or type `deny`",
                 )
             try:
                 window = stack.enter_context(closing(IndicatorWindow(connection, self._on_click)))

@@ -95,9 +95,12 @@ class _PanelBuilder:
         left = self._add_button("move", "↓" if self._placement.is_at_top else "↑", GREY, self._right)
         left = self._add_button("stop", "Stop", RED, left)
         if view.is_shared:
-            left = self._add_button("revoke", "Revoke rights", GREY, left)
-        state = f"{view.title}: {plain_text(view.note)}" if view.note else view.title
-        title = Label(state, self._font, is_bold=True)
+            left = self._add_button("revoke", "Revoke all", GREY, left)
+        note = plain_text(view.note)
+        title = Label(f"{view.title}: {note}" if note else view.title, self._font, is_bold=True)
+        if note and self._canvas.measure(title, self.width)[0] > left - self._left:
+            # Shortened in the middle, "not recording" could lose its first word.
+            title = title._replace(text=note.capitalize())
         self.shapes.append(Shape(Box(self._left, self.y, left - self._left, self._button), BORDER, title))
         self.y += self._button + self._gap
 

@@ -11,6 +11,7 @@ from node.sharing.indicator.owner_desktop import OwnerDesktop
 from node.sharing.indicator.panel import PanelPosition, lay_out
 from node.sharing.indicator.view import ADMISSION, ChatView, plain_text
 from node.virtual_desktops.canvas import Box, Canvas
+from pipeline.proofs.rights import Right
 
 pytestmark = pytest.mark.component
 
@@ -49,6 +50,21 @@ def test_guest_name_cannot_break_the_layout(name: str) -> None:
             assert canvas.measure(label, 10_000)[0] <= box.width
             assert box.x + box.width <= width
         assert all(box.x >= 0 and box.y + box.height <= height for box in panel.buttons.values())
+
+
+@pytest.mark.parametrize("note", ["recording", "not recording", "input blocked", "no video", "paused"])
+@pytest.mark.parametrize("is_separate", [False, True])
+@pytest.mark.parametrize("scale", [1, 1.5])
+def test_state_and_rights_are_never_shortened(note, is_separate, scale):
+    rights = [f"{right} (once)" for right in Right]
+    guests = tuple(GuestView("Ann", "f" * 12, tuple(rights[:count]), False, "away") for count in (1, 3, len(rights)))
+    view = DesktopView(guests, None, note, is_separate=is_separate)
+    with closing(Canvas(24)) as canvas:
+        panel = lay_out(canvas, view, PanelPosition(Box(0, 0, 1280, 720), scale, is_at_top=True), is_armed=True)
+        labels = [(shape.label, shape.box) for shape in panel.shapes if shape.label]
+        assert any(label.text.lower().endswith(note) for label, _ in labels)
+        for label, box in labels:
+            assert canvas.measure(label._replace(lines=99), box.width) == canvas.measure(label, box.width), label.text
 
 
 def test_guests_with_rights_come_first_and_overflow_is_counted() -> None:
