@@ -12,7 +12,6 @@ from typing import Any, Final
 ENTRIES: Final = 1 << 14
 ARGUMENT_BYTES_MAX: Final = 1024
 FUNCTIONS: Final = {
-    "eth_keys.backends.native.ecdsa": ("ecdsa_raw_recover",),
     "nacl.bindings": (
         "crypto_core_ed25519_add",
         "crypto_core_ed25519_is_valid_point",
@@ -26,7 +25,7 @@ FUNCTIONS: Final = {
     "trie.utils.nibbles": ("bytes_to_nibbles", "decode_nibbles"),
     "trie.utils.nodes": ("decode_node",),
 }
-_USERS: Final = ("consensus.", "eth_keys.", "nacl.bindings", "trie.")
+_USERS: Final = ("consensus.", "nacl.bindings", "trie.")
 """The modules that may have imported the functions by name."""
 
 
@@ -34,12 +33,8 @@ def _copy(items: list[Any]) -> list[Any]:
     return [_copy(item) if type(item) is list else item for item in items]
 
 
-def _is_signature(argument: object) -> bool:
-    return type(argument) is tuple and [*map(type, argument)] == [int, int, int]
-
-
 def caching(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Cache the calls on short bytes and signatures. A result must be immutable, or nested lists of such."""
+    """Cache the calls whose arguments are all short bytes. A result must be immutable, or nested lists of such."""
     cached = lru_cache(ENTRIES)(function)
 
     @wraps(function)
@@ -47,8 +42,7 @@ def caching(function: Callable[..., Any]) -> Callable[..., Any]:
         if options or tracemalloc.is_tracing():  # a test of memory use would count the cache
             return function(*arguments, **options)
         for argument in arguments:
-            is_short_bytes = type(argument) is bytes and len(argument) <= ARGUMENT_BYTES_MAX
-            if not is_short_bytes and not _is_signature(argument):
+            if type(argument) is not bytes or len(argument) > ARGUMENT_BYTES_MAX:
                 return function(*arguments)
         result = cached(*arguments)
         return _copy(result) if type(result) is list else result

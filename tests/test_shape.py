@@ -154,8 +154,9 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "shtab": ("node/commands/installation/completion.py",),
     **dict.fromkeys(
         ("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"),
-        ("node/chain/", "node/testbed/sandbox/", "node/ethereum/secp256k1.py"),
+        ("node/chain/", "node/testbed/sandbox/"),
     ),
+    "btclib_secp256k1": ("node/ethereum/secp256k1.py",),
     "coincurve": ("node/chain/", "node/testbed/sandbox/", "node/ethereum/secp256k1.py", "node/tron/", "node/wallet/"),
     "eth_abi": ("node/ethereum/abi.py", "node/testbed/sandbox/"),
 }

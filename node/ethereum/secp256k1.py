@@ -1,8 +1,8 @@
 """Account keys on the curve secp256k1, which both the network's chain and TRON use.
 
-coincurve is used where it is installed. It has no wheel for Python 3.14, where two libraries give the same results more
-slowly. OpenSSL does whatever involves a secret key, because the time that eth-keys takes in Python depends on the key.
-eth-keys recovers signers, which OpenSSL cannot. Importing it is slow, so it is not used as the interface to all.
+coincurve is used where it is installed. It has no wheel for Python 3.14, where two libraries give the same results.
+OpenSSL does whatever involves a secret key. It cannot recover signers, so btclib-secp256k1 does that with libsecp256k1,
+the C library that coincurve wraps too.
 """
 
 from importlib.util import find_spec
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 SIGNATURE_BYTES: Final = 65
 HALF_ORDER: Final = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F46681B20A0
 _ORDER: Final = 2 * HALF_ORDER + 1
-_PORTABLE: Final = "eth_keys.backends.NativeECCBackend"
 HAS_COINCURVE = find_spec("coincurve") is not None
 
 
@@ -66,7 +65,7 @@ def _sign_with_openssl(key: "EllipticCurvePrivateKey", digest: bytes) -> bytes:
     algorithm = ec.ECDSA(utils.Prehashed(SHA256()), deterministic_signing=True)
     r, s = utils.decode_dss_signature(key.sign(digest, algorithm))
     pair = r.to_bytes(32, "big") + min(s, _ORDER - s).to_bytes(32, "big")
-    v = 0 if _recover(digest, pair + bytes([0])) == _public_point(key) else 1
+    v = 0 if recover_public_key(digest, pair + bytes([0])) == _public_point(key) else 1
     return pair + bytes([v])
 
 
@@ -76,12 +75,13 @@ def signer_of_digest(digest: bytes, signature: bytes) -> Address:
     s = int.from_bytes(signature[32:64], "big")
     if len(signature) != SIGNATURE_BYTES or signature[64] > 1 or not 0 < s <= HALF_ORDER or not r:
         raise MalformedError("invalid transaction v, r, s values: the signature is not canonical")
-    if r >= _ORDER or (point := _recover(digest, signature)) is None:
+    if r >= _ORDER or (point := recover_public_key(digest, signature)) is None:
         raise MalformedError("invalid sender: no public key can be recovered from the signature")
     return _address(point)
 
 
-def _recover(digest: bytes, signature: bytes) -> bytes | None:
+def recover_public_key(digest: bytes, signature: bytes) -> bytes | None:
+    """Return the coordinates of the key that made the signature r ‖ s ‖ v, or None if no key fits."""
     if HAS_COINCURVE:
         from coincurve import PublicKey
 
@@ -92,11 +92,9 @@ def _recover(digest: bytes, signature: bytes) -> bytes | None:
             if type(error) in (Exception, ValueError):  # coincurve has no exception class of its own
                 return None
             raise
-    from eth_keys.datatypes import Signature
-    from eth_keys.exceptions import BadSignature
+    from btclib_secp256k1.recovery import recover
 
     try:
-        point = Signature(signature, backend=_PORTABLE).recover_public_key_from_msg_hash(digest).to_bytes()
-    except BadSignature:
+        return recover(digest, signature[:64], signature[64], compressed=False)[1:]
+    except ValueError:
         return None
-    return point if any(point) else None  # coincurve rejects the point at infinity, and all nodes must agree

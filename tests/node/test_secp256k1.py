@@ -1,11 +1,16 @@
 """Signatures are the same with coincurve and without it, as on Python 3.14."""
 
 from hashlib import sha256
+from importlib import import_module
 from random import Random
 
 import pytest
+from eth_keys.backends import CoinCurveECCBackend, NativeECCBackend, get_backend
+from eth_keys.datatypes import Signature
+from eth_keys.exceptions import BadSignature
 
 from consensus.encoding import MalformedError
+from node.chain.execution.sender_recovery import RecoveringBackend
 from node.ethereum import secp256k1
 from node.ethereum.secp256k1 import HALF_ORDER, address_of, sign_digest, signer_of_digest
 
@@ -41,6 +46,27 @@ def test_the_example_of_eip_155() -> None:
 def test_a_signature_without_a_key_is_refused(r: int) -> None:
     with pytest.raises(MalformedError, match="no public key"):
         signer_of_digest((1).to_bytes(32, "big"), signature(r, 1, 0))
+
+
+@pytest.mark.usefixtures("library")
+def test_py_evm_recovers_the_same_senders_as_eth_keys_alone():
+    def sender(backend):
+        try:
+            return backend.ecdsa_recover(digest, signed)
+        except BadSignature:
+            return None
+
+    random, senders = Random(2), []
+    for r, s in [(GENERATOR_X, 1), *((random.getrandbits(255), random.getrandbits(255)) for _ in range(10))]:
+        digest, signed = (1).to_bytes(32, "big"), Signature(signature(r, s, 0))
+        senders.append(sender(RecoveringBackend()))
+        assert senders[-1] == sender(NativeECCBackend())
+    assert 1 < senders.count(None) < len(senders)
+
+
+def test_py_evm_never_recovers_in_python():
+    import_module("node.chain.execution.evm")
+    assert type(get_backend()) is (CoinCurveECCBackend if secp256k1.HAS_COINCURVE else RecoveringBackend)
 
 
 @pytest.mark.usefixtures("library")

@@ -48,6 +48,7 @@ from node.chain.execution.index import EmittedLog, TransactionLocation, Transact
 from node.chain.execution.receipts import on_branch
 from node.chain.execution.rlp_limits import check_depth, decode_rlp
 from node.chain.execution.rows import ChainRows, UncommittedRows
+from node.chain.execution.sender_recovery import speed_up_recovery
 from node.chain.execution.view import StateView
 
 TYPES: Final = frozenset({0, 1, 2})
@@ -494,3 +495,4 @@ def _patch_init_code_limit() -> None:
 
 
 _patch_init_code_limit()
+speed_up_recovery()
