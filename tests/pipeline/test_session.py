@@ -439,6 +439,26 @@ async def test_lost_source_ends_all_streams_with_its_reason(
     assert (plain(disk, of), plain(disk, of, Stream.AUDIT)) == ([b"picture"], [b"key\nend\n"])
 
 
+async def test_breach_is_the_reason_although_a_source_fails_while_stopping(autojump_clock, disk):
+    stop, breaches, ended = trio.Event(), [], []
+
+    async def video(send):
+        await send.send(Fragment(b"picture", now(), now()))
+        breaches.append(SourceLostError(WINDOW_CLOSED))
+        stop.set()
+        raise OSError("lost")
+
+    sources = {Stream.VIDEO: video}
+    manifest = await recording(
+        terms(streams=VIDEO), disk.storage, sources, stop, breaches=breaches, on_stream_end=ended.append
+    )
+    assert manifest == valid_manifest(disk)
+    assert not manifest.complete
+    assert manifest.reason == WINDOW_CLOSED
+    assert len(manifest.incidents) == 2
+    assert ended == [Stream.VIDEO]
+
+
 async def test_stop_ends_a_session_as_complete(autojump_clock: MockClock, disk: Disk) -> None:
     of, stop = terms(streams=VIDEO), trio.Event()
 
