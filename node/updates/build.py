@@ -4,7 +4,6 @@ Dependencies are downloaded as wheels, also for other architectures. One without
 this machine's, and reported otherwise.
 """
 
-import operator
 import re
 import subprocess
 import tomllib
@@ -15,6 +14,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 from zipfile import ZipFile
+
+from packaging.markers import Marker
 
 from node.appliance.release_info import Wheelhouse, current_platform, platform_of
 from node.exits import UnavailableError, UsageError
@@ -27,8 +28,6 @@ AT_ONCE: Final = 8
 VIEWER_IN_WHEEL: Final = "node/sharing/page/viewer.html"
 AUDITOR_PAGE_IN_WHEEL: Final = "pipeline/proofs/page/verify.html"
 CHECKER_IN_WHEEL: Final = "pipeline/proofs/lucid_check.py"
-_VERSION_MARKER: Final = re.compile(r"python_full_version (<|>=|==) '3\.(\d+)")
-_COMPARISONS: Final = {"<": operator.lt, ">=": operator.ge, "==": operator.eq}
 _PIP: Final = tuple(python_command("pip", "--disable-pip-version-check", "--no-input", "-q"))
 
 
@@ -48,12 +47,12 @@ def _no_checkout(folder: Path) -> str:
 def pins(lock: Path, python: str = "3.11") -> dict[str, frozenset[str]]:
     """Return each pin of a lock file that a Python version needs, as NAME==VERSION with the SHA-256 of its files."""
     text = lock.read_text(encoding="utf-8").replace("\\\n", " ")
-    minor = int(python.partition(".")[2])
-    pins = re.findall(r"^([a-z0-9][\w.-]*==[^\s;]+)(.*)$", text, re.MULTILINE)
+    environment = {"python_version": python, "python_full_version": f"{python}.0"}
+    pins = re.findall(r"^([a-z0-9][\w.-]*==[^\s;]+)(?: ;(.*?))? +(--hash=.*)$", text, re.MULTILINE)
     return {
-        pin: frozenset(re.findall(r"--hash=sha256:([0-9a-f]{64})", rest))
-        for pin, rest in pins
-        if all(_COMPARISONS[sign](minor, int(bound)) for sign, bound in _VERSION_MARKER.findall(rest))
+        pin: frozenset(re.findall(r"--hash=sha256:([0-9a-f]{64})", hashes))
+        for pin, marker, hashes in pins
+        if not marker or Marker(marker).evaluate(environment)
     }
 
 
