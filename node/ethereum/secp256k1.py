@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 SIGNATURE_BYTES: Final = 65
 HALF_ORDER: Final = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F46681B20A0
 _ORDER: Final = 2 * HALF_ORDER + 1
+_DIGEST_BYTES: Final = 32
+_UNCOMPRESSED: Final = 2
+"""SECP256K1_EC_UNCOMPRESSED in secp256k1.h."""
 HAS_COINCURVE = find_spec("coincurve") is not None
 
 
@@ -92,9 +95,24 @@ def recover_public_key(digest: bytes, signature: bytes) -> bytes | None:
             if type(error) in (Exception, ValueError):  # coincurve has no exception class of its own
                 return None
             raise
-    from btclib_secp256k1.recovery import recover
+    return _recover_with_libsecp256k1(digest, signature)
 
-    try:
-        return recover(digest, signature[:64], signature[64], compressed=False)[1:]
-    except ValueError:
+
+def _recover_with_libsecp256k1(digest: bytes, signature: bytes) -> bytes | None:
+    """Call the C functions themselves, which trust their arguments' lengths and abort on an impossible v.
+
+    The package's wrappers create a callback in writable and executable memory, which the service's sandbox forbids.
+    """
+    from btclib_secp256k1 import ffi, lib
+
+    if len(digest) != _DIGEST_BYTES or len(signature) != SIGNATURE_BYTES or signature[64] > 1:
         return None
+    context = lib.secp256k1_context_static
+    parsed, key = ffi.new("secp256k1_ecdsa_recoverable_signature *"), ffi.new("secp256k1_pubkey *")
+    if not lib.secp256k1_ecdsa_recoverable_signature_parse_compact(context, parsed, signature[:64], signature[64]):
+        return None
+    if not lib.secp256k1_ecdsa_recover(context, key, parsed, digest):
+        return None
+    point = ffi.new("unsigned char[65]")  # a prefix, x and y
+    lib.secp256k1_ec_pubkey_serialize(context, point, ffi.new("size_t *", len(point)), key, _UNCOMPRESSED)
+    return bytes(point)[1:]

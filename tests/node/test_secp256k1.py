@@ -64,6 +64,13 @@ def test_py_evm_recovers_the_same_senders_as_eth_keys_alone():
     assert 1 < senders.count(None) < len(senders)
 
 
+@pytest.mark.usefixtures("library")
+@pytest.mark.parametrize(("digest_bytes", "v"), [(31, b"\0"), (32, b""), (32, b"\0\0"), (32, b"\4")])
+def test_malformed_arguments_recover_no_key(digest_bytes, v):
+    pair = sign_digest(bytes([1]) * 32, bytes(32))[:64]
+    assert secp256k1.recover_public_key(bytes(digest_bytes), pair + v) is None
+
+
 def test_py_evm_never_recovers_in_python():
     import_module("node.chain.execution.evm")
     assert type(get_backend()) is (CoinCurveECCBackend if secp256k1.HAS_COINCURVE else RecoveringBackend)
