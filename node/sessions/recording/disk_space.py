@@ -9,7 +9,7 @@ import trio
 from consensus.time_units import DAY_S
 from node.exits import UnavailableError
 from node.store.chunks.files import ChunkFiles
-from node.text.console import clock, size
+from node.text.console import clock, size, span
 
 TYPICAL_RATE: Final = 100_000
 """Bytes per second for a 1080p desktop in typical use, with its audit trail. Video playback needs five times that."""
@@ -62,5 +62,5 @@ async def watch_space(chunks: ChunkFiles, warn: Callable[[str], None]) -> None:
         passed = [mark for mark in WARNED_S if left <= mark < last_warned_s]
         if passed:
             last_warned_s = min(passed)
-            warn(f"the {why} will be full in about {clock(max(left, 0))}, which will end the recording: {FIXES[why]}")
+            warn(f"the {why} will be full in about {span(1000 * left)}, which will end the recording: {FIXES[why]}")
         await trio.sleep(POLL_S)

@@ -54,7 +54,7 @@ async def test_three_warnings_precede_a_full_disk(autojump_clock: MockClock) -> 
     with trio.move_on_after(7_200):
         await watch_space(filling, lambda text: said.append((trio.current_time(), text)))
     assert [round(at) for at, _ in said] == [3600, 6600, 7080]
-    assert "the disk will be full in about 1:00:00" in said[0][1]
+    assert "the disk will be full in about 60 minutes" in said[0][1]
 
 
 async def test_idle_disk_causes_no_warning(autojump_clock: MockClock) -> None:

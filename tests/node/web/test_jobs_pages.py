@@ -59,6 +59,17 @@ async def test_only_signed_in_operators_start_and_see_jobs(tmp_path: Path) -> No
         assert "&lt;b&gt;tor" not in (await client.get("/remote")).text
 
 
+async def test_cause_of_a_warning_is_in_view_although_its_fix_is_a_command(tmp_path):
+    warning = "the disk will be full in about 9 minutes: run `lucid-node delete`"
+    with new_job(Home(tmp_path).jobs, "record") as (folder, _):
+        update_record(folder, warnings=[warning])
+        async with served(tmp_path) as (client, accounts, _):
+            await signed_in(client, accounts)
+            unfolded = (await client.get("/remote")).text.partition('class="notice"')[2].partition("<details")[0]
+    assert "The disk will be full in about 9 minutes." in unfolded
+    assert "lucid-node" not in unfolded
+
+
 async def test_a_web_ui_with_an_onion_service_requires_a_code_whatever_the_host(tmp_path: Path) -> None:
     Home(tmp_path).settings.write_text(f'[web]\nreader = "{"A" * 52}"\n')
     async with served(tmp_path) as (client, accounts, _):
