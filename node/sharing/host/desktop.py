@@ -291,7 +291,7 @@ class SharedDesktop:
         for guest in guests:
             if guest in self.connections:
                 guest.enqueue(SharingMessageKind.NO, why)
-                self.leave(guest)
+                self.leave(guest, why)
 
     # ------------------------------------------------------------------ video, sound and clipboard
 
@@ -403,14 +403,17 @@ class SharedDesktop:
         self.broadcast.join(guest)
         self.chat.replay(guest)
 
-    def leave(self, guest: Guest) -> None:
-        """Remove a connection. Single uses end with it: the guest's own, and the session's if it was the last."""
+    def leave(self, guest: Guest, why: str = "") -> None:
+        """Remove a connection. Single uses end with it: the guest's own, and the session's if it was the last.
+
+        `why` is the guest's last message if the desktop has closed the connection.
+        """
         was_in = guest in self.guests
         (self.guests if was_in else self.lobby).remove(guest)
         if listed := self.guest_list.get(guest.node):
             self.guest_list.set_connected(listed, is_connected=False)
         self.grants.asked = {key: at for key, at in self.grants.asked.items() if key[0] != guest.node}
-        self.audit("left", node=guest.node.hex())
+        self.audit("left", node=guest.node.hex(), **({"reason": why} if why else {}))
         if was_in:
             for right in self.grants.single_uses(guest.node):
                 self.spend(guest.node, right)

@@ -65,7 +65,7 @@ class Sentences:
             "guest": self._joined,
             "point": lambda event: self._("{guest} pointed at the screen", guest=self._who(event)),
             "input_lost": self._input_lost,
-            "left": lambda event: self._("{guest} left", guest=self._who(event)),
+            "left": lambda event: _because(self._("{guest} left", guest=self._who(event)), event),
             "name": self._named,
             "chat": self._chat,
             "agreement": self._agreement,

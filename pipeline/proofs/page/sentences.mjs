@@ -98,7 +98,7 @@ const BY_KIND = {
   point: (_, who) => say(`${who} pointed at the screen`, `${who} hat auf den Bildschirm gezeigt`),
   guest: ({ watches }, who) => (watches ? say(`${who} joined to watch only`, `${who} ist nur zum Zusehen beigetreten`) : say(`${who} joined`, `${who} ist beigetreten`)),
   input_lost: (event, who) => because(say(`Input from ${who} was discarded`, `Eingaben von ${who} wurden verworfen`), event),
-  left: (_, who) => say(`${who} left`, `${who} hat die Sitzung verlassen`),
+  left: (event, who) => because(say(`${who} left`, `${who} hat die Sitzung verlassen`), event),
   name: ({ node, name }) => say(`${unnamed(node)} gave the name “${name}” (not verified)`, `${unnamed(node)} hat den Namen „${name}“ angegeben (nicht geprüft)`),
   chat: ({ node, text, after_guest_input }, who) =>
     node === "owner" && after_guest_input
