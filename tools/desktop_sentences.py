@@ -122,6 +122,7 @@ DESKTOP_SENTENCES: Final = (
     "the program did not take the pasted image or files",
     "{program} does not respond, and may still copy over what was pasted",
     "what was pasted did not reach the desktop's clipboard",
+    "the viewer could not send some of it",
     "the clipboard accepts up to {size} kB of text",
     "the clipboard accepts images of up to {size} MiB: send it as a file",
     "the clipboard accepts only PNG images",

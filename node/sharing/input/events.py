@@ -122,7 +122,8 @@ def parse_actions(actions: Sequence[Any]) -> Iterator[InputEvent]:
     [t, text]                        type characters; one that no key can type has the keysym 0
     [k, key, modifiers]              one stroke of a shortcut, or of a key that types no character; 0 if unknown
     [p, text], [p, text, true]       put text on the clipboard; `true` if another part follows
-    [u, has succeeded]               the upload of a pasted image or of pasted files has ended
+    [u, has succeeded]               the upload of a pasted image or of pasted files has ended; `false` also stands
+                                     for any other input that the viewer could not send
     """
     for action in actions:
         match action:

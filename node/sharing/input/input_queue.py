@@ -49,6 +49,8 @@ SPLIT_CLICK: Final = "a delay split a double click"
 STRETCHED_CLICK: Final = "a delay turned a click into a long press"
 LATE_COPY: Final = "{} does not respond, and may still copy over what was pasted"
 NOT_ON_CLIPBOARD: Final = "what was pasted did not reach the desktop's clipboard"
+NOT_SENT: Final = "the viewer could not send some of it"
+"""The viewer shows its own reason instead, which the desktop does not learn: it need not have been a paste."""
 TOO_LONG: Final = f"the clipboard accepts up to {TEXT_BYTES_MAX // 1000} kB of text"
 
 
@@ -359,8 +361,10 @@ def _defect(stream: InputStream, event: InputEvent) -> str:
     match event:
         case "k", (0, _):
             return NO_KEY
-        case "u", (has_succeeded,) if stream.is_upload_refused or not has_succeeded:
+        case "u", _ if stream.is_upload_refused:
             return NOT_ON_CLIPBOARD
+        case "u", (False,):
+            return NOT_SENT
         case "p", (text, _) if len((stream.pasted + text).encode()) > TEXT_BYTES_MAX:
             return TOO_LONG
         case _:

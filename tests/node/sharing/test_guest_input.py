@@ -218,6 +218,12 @@ async def test_impossible_action_stops_its_entry(action, autojump_clock):
         assert (stage.typed, viewer.last[Kind.APPLIED]["partial"]) == ("ab", 2)
 
 
+async def test_input_that_the_viewer_stops_is_not_called_a_paste(autojump_clock):
+    async with visit() as (_, viewer):
+        await viewer.do(["u", False])
+        assert viewer.lost == input_queue.NOT_SENT
+
+
 async def test_flood_is_cut_off_after_what_fits(monkeypatch, autojump_clock):
     monkeypatch.setattr(input_stream, "WAITING_MAX", 3)
     async with visit() as (stage, viewer):
