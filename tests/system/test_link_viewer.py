@@ -1,6 +1,7 @@
 """The viewer as a guest by link: Firefox with Tor Browser's preferences, real keys and clicks, and a real gateway."""
 
 import json
+import math
 from dataclasses import replace
 
 import av
@@ -11,6 +12,7 @@ import trio
 from consensus.ids import Millis
 from consensus.records import pack
 from consensus.signing import KeyPair, digest
+from node.sharing.connections import entrance
 from node.sharing.policies.policy_file import parse_policy
 from node.sharing.protocol import SharingMessageKind
 from node.testbed.tor_browser import SAFER, SAFEST
@@ -186,6 +188,20 @@ async def test_standalone_file_works_with_media_source_and_signs_only_for_receiv
         await window.until("$('card-text').textContent.includes('has ended the session')")
         verdict = await guest.saved_visit()
         assert (verdict.received > 0, verdict.shown, guest.events("seen")) == (True, 0, [])
+
+
+async def test_viewer_hangs_up_after_its_last_receipt_when_the_owner_stops(tmp_path, monkeypatch):
+    """The recording cannot end before, and its last seconds would have no picture."""
+    monkeypatch.setattr(entrance, "GOODBYE_S", math.inf)
+    async with visiting(tmp_path, STANDARD) as guest:
+        await guest.window.page.show(guest.stage.link().text())
+        await guest.agree()
+        await guest.sees(RED)
+        await guest.stage.desk.close()
+        await guest.window.until("lucid.isOver && lucid.circuits.length === 0")
+        await guest.saved_visit()
+        await awaited("a receipt", lambda: guest.events("seen"))
+        assert [event["reason"] for event in guest.events("left")] == ["the owner of the desktop has ended the session"]
 
 
 async def enter_link(window, text):

@@ -30,11 +30,16 @@ async def test_viewer_is_accessible_from_the_consent_to_the_end(tmp_path):
             await page.run("document.getElementById('chat-text').scrollIntoView()")
             await window.until(f"{IS_UNCOVERED}('chat-log') && {IS_UNCOVERED}('chat-form')")
             await check_page(page, "Hello")
-        await page.press("#chat")
+            await page.press("#chat-text")
+            await window.xdotool("key", "Escape")  # the keys go to the desktop again, so it must be in view
+            await window.until("$('panels').hidden && document.activeElement === $('text')")
         await window.click("canvas")
         await window.xdotool("key", "XF86Save")
         async with zoomed(page):
             await check_page(page, "Check the desktop")
             await window.until(f"{IS_UNCOVERED}('continue') && $('stage').offsetHeight > innerHeight / 5")
+        await window.xdotool("key", "shift+F8")
+        await window.until("document.activeElement === $('continue')")
+        assert await window.until("getComputedStyle($('continue')).outlineStyle") == "solid"
         await page.press("#disconnect")
         await check_page(page, "You have disconnected")

@@ -89,6 +89,11 @@ async def test_guest_by_link_reads_german_from_the_consent_to_a_refusal():
         await check_at_both_sizes(page, "Diese Sitzung wird aufgezeichnet")
         await page.press("#agree")
         await check_at_both_sizes(page, WAITING)
+        async with zoomed(page):
+            code, card = await page.run(
+                f"{BY_ID} return ['card-code', 'card'].map(id => $(id).getBoundingClientRect())"
+            )
+            assert card["top"] <= code["top"] < code["bottom"] <= card["bottom"]
         assert await page.run("return [document.documentElement.lang, document.title]") == [
             "de",
             "Wartet · Lucid-Desktop",

@@ -1,5 +1,5 @@
 // Opens one panel at a time. It takes room from the picture instead of covering it, so frames stay fully visible.
-import { byId, setEnabled, setVisible } from "../dom.ts"
+import { byId, keyboardField, setEnabled, setVisible } from "../dom.ts"
 import { releaseLatched } from "../input/modifiers.ts"
 import { isPossible, may, offers, on, visit } from "../visit/state.ts"
 
@@ -40,7 +40,14 @@ function enableButtons(): void {
   for (const name of names) setEnabled(PANELS[name].button, PANELS[name].isAvailable())
 }
 
+/** Close the panel when a key leads back to the desktop, if it covers the picture as it does in a low window. */
+function uncoverOnReturn(event: KeyboardEvent): void {
+  const hasReturned = event.target !== keyboardField && document.activeElement === keyboardField
+  if (hasReturned && getComputedStyle(byId("panels")).position === "absolute") openPanel(null)
+}
+
 export function setUpPanels(): void {
+  document.addEventListener("keydown", uncoverOnReturn) // after the listener that moves the focus
   for (const name of names)
     byId(PANELS[name].button).addEventListener("click", (event) => {
       openPanel(isOpen(name) ? null : name)

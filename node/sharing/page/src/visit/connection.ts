@@ -223,6 +223,9 @@ function onRights(rights: Rights): void {
 function onRefusal(reason: string): void {
   if (hasExpired) endVisit(reason, { title: _("No answer in time"), button: _("Retry") })
   else endVisit(reason, wasAdmitted ? {} : { title: _("Cannot open the desktop") })
+  // The desktop's last statement has come before this, and the last receipt has just left. The recording can end only
+  // when the connection does.
+  if (!route.isLocal) closeConnection()
 }
 
 /** Connect by this route, and keep reconnecting. */
