@@ -84,7 +84,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/libp2p/handshake.py",
         "node/updates/tuf_repository.py",
     ),
-    **dict.fromkeys(("securesystemslib", "tuf"), ("node/updates/",)),
+    **dict.fromkeys(("packaging", "securesystemslib", "tuf"), ("node/updates/",)),
     "zstandard": ("pipeline/sealing/chunk.py", "pipeline/sealing/seal.py"),
     "Xlib": (
         "pipeline/sources/x11/display.py",
