@@ -2,4 +2,4 @@
 export { LinkRoute } from "../../node/sharing/page/src/link/link-route.ts"
 export { setUpSession } from "../../node/sharing/page/src/panels/session.ts"
 export { loadHash } from "../../node/sharing/page/src/proofs.ts"
-export { send, startVisit } from "../../node/sharing/page/src/visit/connection.ts"
+export { endVisit, send, startVisit } from "../../node/sharing/page/src/visit/connection.ts"

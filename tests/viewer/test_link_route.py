@@ -90,7 +90,11 @@ def test_guest_is_told_what_to_press_while_the_circuit_is_silent(last, deadline_
 
 
 def test_silence_after_the_visit_is_not_reported():
-    assert run("receive('N', 'ended'); receive('R', {}); await pass(700); return note()") == ""
+    assert run("module.endVisit('left'); receive('R', {}); await pass(700); return note()") == ""
+
+
+def test_viewer_closes_for_good_when_the_desktop_ends_the_visit():
+    assert run("receive('N', 'ended'); await pass(700); return [socket.isOpen, note()]") == [False, ""]
 
 
 def reconnection_s(outage_s, allows_fetch="true"):
