@@ -31,16 +31,22 @@ class Indicator:
 
 
 def find_indicator(display: str) -> Indicator | None:
+    """Return the indicator, or None if the display has none."""
     with closing(open_display(display)) as connection:
-        visible = []
-        for window in connection.screen().root.query_tree().children:
-            with suppress(error.XError):
-                if window.get_attributes().map_state == X.IsViewable:
-                    visible.append((window, window.get_wm_class()))
-        for window, names in visible:
-            if names == ("lucid-indicator", "lucid-indicator"):
-                with suppress(error.XError):  # it is being replaced
-                    return _describe(window, window == visible[-1][0])
+        while True:
+            with suppress(error.XError):  # a window or a button went away while it was being read
+                return _read_indicator(connection)
+
+
+def _read_indicator(connection: Any) -> Indicator | None:
+    visible = []
+    for window in connection.screen().root.query_tree().children:
+        with suppress(error.XError):
+            if window.get_attributes().map_state == X.IsViewable:
+                visible.append((window, window.get_wm_class()))
+    for window, names in visible:
+        if names == ("lucid-indicator", "lucid-indicator"):
+            return _describe(window, window == visible[-1][0])
     return None
 
 

@@ -14,7 +14,7 @@ from node.testbed.cli_runner import command
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.child import child
 from tests.system.homes import Homes, typed
-from tests.system.indicator import click_button, enabled_button, find_indicator
+from tests.system.indicator import click_button, enabled_button, find_indicator, indicator
 from tests.system.programs import program
 from tests.system.rdp_guest import GuestScreen
 from tests.system.waiting import awaited, within
@@ -240,9 +240,7 @@ async def test_indicator_accepts_clicks_from_owner_but_not_guest(folder):
             await window.click("#keyboard")
             await window.click("canvas", await enabled_button(display, "once"))
             await window.until("$('banner').textContent.includes('answering a question')")
-            await awaited(
-                "the confirmation", lambda: {"allow", "once"} & find_indicator(display).buttons.keys() == {"allow"}
-            )
+            await indicator(display, lambda panel: {"allow", "once"} & panel.buttons.keys() == {"allow"})
             x, y = await enabled_button(display, "allow")
             click = [["m", x, y], ["b", 1, True, ""], ["b", 1, False, ""]]
             await send_as_modified_viewer(window, click)
