@@ -1,8 +1,10 @@
 """An owner who does random things with one machine and its backup, beside a simple model of the outcome."""
 
+import os
 import shutil
 import subprocess
 import sys
+import time
 from collections import Counter
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -196,6 +198,8 @@ class Owner:
         if self.rng.random() < 0.5:
             self.run("keys", "import", keys)
         self.run("backup", "restore", self.machine.path, "--replace-original", "--keys", keys, *self.machine.to)
+        for file in self.machine.home.chunks.glob("*/*"):  # the kernel's clock has not moved with ours
+            os.utime(file, ns=(time.time_ns(),) * 2)
         self.run("recover")
         self.live = {name: one for name, one in self.saved.items() if name not in self.deleted}
         for name in self.unfinished.keys() - self.deleted.keys():
