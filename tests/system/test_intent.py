@@ -122,11 +122,9 @@ async def check_minimised_signs_nothing(window):
 
 
 async def check_second_tab(window, url):
-    await window.xdotool("key", "ctrl+t")
+    # Not through the address bar: in a new tab, Chromium sometimes discards the first part of what is typed there.
+    await window.page.run(f"open({json.dumps(url)}, '_blank', 'noopener')")
     await window.until("document.hidden")
-    await window.xdotool("sleep", 1, "key", "ctrl+l")
-    await window.xdotool("type", url)
-    await window.xdotool("key", "Return")
     await window.until("$('state').textContent.includes('another tab')")
     await window.xdotool("key", "ctrl+w")
     await window.until("!document.hidden")
