@@ -79,9 +79,13 @@ MEASURING: Final = (
     "tests/system/test_power_cuts.py",
     "tests/system/test_stalled_work.py",
     "tests/system/test_traffic.py",
+    "tests/system/test_whole_machine.py",
     "tests/system/test_workday.py",
 )
-"""The files whose long tests measure delays or rates, or keep to a timetable. Each runs alone, after all the others."""
+"""The files whose long tests measure delays or rates, or keep to a timetable. Each runs alone, after all the others.
+
+An emulated machine is among them, because its clock keeps running while it waits for the CPU.
+"""
 
 COVERED: Final = ("tests/consensus", "tests/vectors")
 """The tests that must reach every branch of `consensus`."""
