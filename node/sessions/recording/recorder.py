@@ -47,7 +47,7 @@ from pipeline.sealing.chunk import Bounds
 from pipeline.session import RecordingParams, SessionStorage, Source, SourceLostError, cause, record
 from pipeline.sources import sound
 from pipeline.sources.activity.audit import audit, audit_wayland
-from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, line
+from pipeline.sources.activity.audit_buffer import WINDOW_MS, AuditBuffer, has_event, line
 from pipeline.sources.activity.audit_programs import EventSink
 from pipeline.sources.activity.input_origins import GuestSources
 from pipeline.sources.capture import (
@@ -166,6 +166,8 @@ class Recorder:
         """The portal session through which the desktop is recorded, if it needs one."""
         self._subscriptions = list[_Subscription]()
         self._segment_start: Fragment | None = None
+        self._focus_entry = b""
+        """The latest lines of the audit trail that include a change of the focus."""
         self._missing_changed = trio.Event()
         self._breaches = list[SourceLostError]()
         self.failure = ""
@@ -177,8 +179,8 @@ class Recorder:
         self._breaks = PauseController(self.clock, self.stop, self._clock_set)
         self.notes: list[Note] = []
         """Informational incidents for the manifest, which do not mark the session as damaged."""
-        self._append_audit_line: Callable[[bytes], None] = lambda _line: None
-        """The function that appends a line to the audit trail."""
+        self._audit_lines, self._waiting_lines = trio.open_memory_channel[bytes](float("inf"))
+        """Lines for the audit trail. A guest can come in before it starts, while a slow disk stores the opening."""
         self._interruptions = deque[tuple[GapNote, set[Stream]]](maxlen=len(Stream))
         self._trail_released: trio.Event | None = None
         self._stream_ends = dict[Stream, trio.Event]()
@@ -196,11 +198,14 @@ class Recorder:
     ) -> Iterator[None]:
         """Pass on frames, sound and the audit trail's entries about the display, until the context exits.
 
-        `on_frame` first receives the start of the current segment, whose header the other frames need. `on_state` is
-        called at once, and then whenever `paused` or `figures.missing` may have changed.
+        `on_frame` first receives the start of the current segment, whose header the other frames need. `on_audit` first
+        receives the latest change of the focus, which a policy on applications needs. `on_state` is called at once, and
+        then whenever `paused` or `figures.missing` may have changed.
         """
         if self._segment_start is not None:
             on_frame(self._segment_start)
+        if self._focus_entry:
+            on_audit(self._focus_entry)
         on_state()
         subscription = _Subscription(on_frame, on_sound, on_audit, on_state)
         self._subscriptions.append(subscription)
@@ -286,6 +291,8 @@ class Recorder:
         """
         self.figures.started = of.opening.started
         self._stream_ends = {stream: trio.Event() for stream in subject.sources}
+        if Stream.AUDIT not in subject.sources:
+            self._audit_lines.close()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._breaks.watch)
             if self.portal is not None:
@@ -314,6 +321,10 @@ class Recorder:
     def log_event(self, kind: str, **fields: object) -> None:
         """Append an event with the current time to the audit trail."""
         self._append_audit_line(line(kind, self.now(), **fields))
+
+    def _append_audit_line(self, data: bytes) -> None:
+        with suppress(trio.ClosedResourceError):  # the trail has ended, or there is none; the manifest has the event
+            self._audit_lines.send_nowait(data)
 
     @contextmanager
     def hold_trail(self) -> Iterator[None]:
@@ -510,6 +521,8 @@ class Recorder:
 
     def _on_trail_entry(self, fragment: Fragment) -> None:
         self._count_bytes(fragment)
+        if has_event(fragment.data, "focus"):
+            self._focus_entry = fragment.data
         for subscription in self._subscriptions:
             subscription.on_audit(fragment.data)
 
@@ -531,17 +544,7 @@ class Recorder:
         self, display: str, options: DesktopOptions, view: CaptureView, send: trio.MemorySendChannel[Piece]
     ) -> None:
         titles = options.titles
-        lines, waiting = trio.open_memory_channel[bytes](float("inf"))
-
-        async def emit(data: bytes) -> None:
-            fragment = Fragment(data, self.now(), self.now())
-            self._count_bytes(fragment)
-            await send.send(fragment)
-
-        async def pass_on() -> None:
-            async for data in waiting:
-                await emit(data)
-
+        emit = partial(self._write_line, send)
         resumed = is_first = self.awaits_guest
 
         async def watch(out: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
@@ -570,8 +573,7 @@ class Recorder:
         if resumed:
             await emit(line("pause", self.now(), reason=wording.AWAITING_GUEST))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(pass_on)
-            self._append_audit_line = partial(_send, lines)
+            nursery.start_soon(self._write_waiting_lines, send)
             if options.watch_resources is not None:
                 nursery.start_soon(self._log_resources, options.watch_resources)
             try:
@@ -579,27 +581,28 @@ class Recorder:
             except* NoDisplayError as errors:
                 await emit(line("end", self.now(), reason=public_reason(cause(errors))))
             await self._wait_for_last_event()
-            lines.close()
+            self._audit_lines.close()
         await emit(line("end", self.now()))
 
     async def _guests_trail(self, display: str, send: trio.MemorySendChannel[Piece]) -> None:
         """Record the guests' actions and signatures, but nothing about the display's keys, buttons and windows."""
-        lines, waiting = trio.open_memory_channel[bytes](float("inf"))
-        self._append_audit_line = partial(_send, lines)
-
-        async def close() -> None:
-            await self._wait_for_last_event()
-            self.log_event("end")
-            lines.close()
-
-        self.log_event("start", display=display)
-        self.log_event("gap", source="display", reason="the setting record.audit is off")
+        emit = partial(self._write_line, send)
+        await emit(line("start", self.now(), display=display))
+        await emit(line("gap", self.now(), source="display", reason="the setting record.audit is off"))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(close)
-            async for data in waiting:
-                fragment = Fragment(data, self.now(), self.now())
-                self._count_bytes(fragment)
-                await send.send(fragment)
+            nursery.start_soon(self._write_waiting_lines, send)
+            await self._wait_for_last_event()
+            self._audit_lines.close()
+        await emit(line("end", self.now()))
+
+    async def _write_waiting_lines(self, send: trio.MemorySendChannel[Piece]) -> None:
+        async for data in self._waiting_lines:
+            await self._write_line(send, data)
+
+    async def _write_line(self, send: trio.MemorySendChannel[Piece], data: bytes) -> None:
+        fragment = Fragment(data, self.now(), self.now())
+        self._count_bytes(fragment)
+        await send.send(fragment)
 
     async def file(self, name: str) -> RecordingInput:
         """Return a file, or standard input for "-", as a recording input."""
@@ -678,11 +681,6 @@ def _device(identity: bytes) -> bytes:
     except OSError:
         machine = os.uname().nodename.encode()
     return blake3(b"lucid/device/v1" + machine, key=identity).digest()
-
-
-def _send(lines: trio.MemorySendChannel[bytes], data: bytes) -> None:
-    with suppress(trio.ClosedResourceError):  # the trail has ended; the manifest still records the event
-        lines.send_nowait(data)
 
 
 async def _cancel_when(event: trio.Event, scope: trio.CancelScope) -> None:

@@ -22,6 +22,11 @@ def line(kind: str, t: Millis, **fields: object) -> bytes:
     return json.dumps(whole, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode() + b"\n"
 
 
+def has_event(lines: bytes, kind: str) -> bool:
+    """Return whether encoded lines include an event of this kind. No text can imitate one: its quotes are escaped."""
+    return f'"k":"{kind}"'.encode() in lines
+
+
 def key_class(keysym: int) -> str:
     """Classify an X keysym as char, edit, nav, enter, mod, fn or other.
 
