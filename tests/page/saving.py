@@ -9,6 +9,8 @@ from tests.browser import firefox_downloads
 from tests.system.waiting import awaited
 from tests.windowed import Window, windowed
 
+_DIALOG_TITLE = "^Save (As|File)( - .*)?$"
+"""Firefox 153 appends the title of the page."""
 _BUTTON_FROM_CORNER = (48, 24)
 
 
@@ -27,7 +29,7 @@ async def save_as(window: Window, copy: Path) -> bytes:
     async def is_accepted() -> bool:
         """The dialog ignores input for a while after it appears."""
         with suppress(CalledProcessError):  # there is no dialog
-            dialog = await window.xdotool("search", "--onlyvisible", "--name", "^Save (As|File)$")
+            dialog = await window.xdotool("search", "--onlyvisible", "--name", _DIALOG_TITLE)
             box = dict(
                 line.split("=") for line in (await window.xdotool("getwindowgeometry", "--shell", dialog)).split()
             )
