@@ -33,7 +33,7 @@ BRIEF = {
 }
 """For each kind, the minutes and options of a run that observes little."""
 SAMPLE = {"content-eclipse", "desktops", "durability", "gossip-censor", "agree-dead", "poot-baseline", "poot-collude"}
-LONGER = {"bootstrap-gone": 30, "club-nights": 1_440, "club-founder-leaves": 660}
+LONGER = {"bootstrap-gone": 30, "club-nights": 1_440, "club-hours": 1_440, "club-founder-leaves": 660}
 
 
 def smallest(name: str) -> int:
