@@ -57,6 +57,7 @@ async def test_indicator_is_drawn_and_takes_clicks(
             await click(owner, display, "move", tmp_path)
             await indicator(display, lambda panel: panel.box.y > 0)
             await owner.find_button("Refuse")  # the arrow has uncovered the notification
+            await click(owner, display, "answer", tmp_path)  # the choices move from there to the indicator
             await click(owner, display, "control", tmp_path)
             await guest.may_use("keyboard", "mouse")
             await guest.play(["t", "focus"])
