@@ -20,6 +20,7 @@ from consensus.records import pack, unpack
 from node.sessions.export.playback import Recording
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, ViewReceipt
 from pipeline.proofs.manifest import Opening
+from pipeline.sources.activity.audit_buffer import has_event
 from pipeline.stream import Stream
 from pipeline.video.boxes import time_of
 from pipeline.video.fmp4 import boxes
@@ -145,7 +146,7 @@ def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceip
     for portion in trail:
         *lines, rest = (rest + portion).split(b"\n")
         for line in lines:
-            if b'"k":"seen"' not in line and b'"k":"received"' not in line:
+            if not (has_event(line, "seen") or has_event(line, "received")):
                 continue
             event = json.loads(line)
             digest = Digest(bytes.fromhex(event["digest"]))

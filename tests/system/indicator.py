@@ -14,7 +14,7 @@ from node.sharing.indicator.panel import DISABLED
 from node.sharing.indicator.view import SharedArea
 from node.virtual_desktops.canvas import Box
 from pipeline.sources.x11.display import open_display
-from tests.system.waiting import awaited, within
+from tests.system.waiting import awaited, wait_blocking, within
 from tests.windowed import xdotool
 
 
@@ -33,9 +33,9 @@ class Indicator:
 def find_indicator(display: str) -> Indicator | None:
     """Return the indicator, or None if the display has none."""
     with closing(open_display(display)) as connection:
-        while True:
-            with suppress(error.XError):  # a window or a button went away while it was being read
-                return _read_indicator(connection)
+        # A window or a button can go away while it is being read. The list makes None a result too.
+        (panel,) = wait_blocking("readable indicator", lambda: [_read_indicator(connection)], not_ready=(error.XError,))
+    return panel
 
 
 def _read_indicator(connection: Any) -> Indicator | None:
