@@ -1,4 +1,4 @@
-"""A guest types Korean with a real input method on a busy machine, and the desktop gets it as a plain field does."""
+"""A guest types Korean with a real input method on a busy machine, and the desktop gets every letter."""
 
 from collections import Counter
 
@@ -23,7 +23,7 @@ def damaged(text):
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", ["ibus", "fcitx5"])
 @pytest.mark.parametrize("kind", BROWSERS)
-async def test_korean_arrives_as_it_does_in_a_plain_field(kind, name, folder, monkeypatch):
+async def test_korean_arrives_whole_even_where_a_plain_field_loses_letters(kind, name, folder, monkeypatch):
     async with input_method(name, folder, monkeypatch) as switch, visiting(folder, STANDARD, kind) as guest:
         window = guest.window
         await window.page.show(guest.stage.link().text())
@@ -52,5 +52,4 @@ async def test_korean_arrives_as_it_does_in_a_plain_field(kind, name, folder, mo
         await awaited("the last key", lambda: arrived().endswith("1"))
         in_field, on_desktop = damaged(await window.page.run(f"return {PLAIN}")), damaged(arrived())
         print(f"{kind}, {name}: {in_field} characters were damaged in a plain field, and {on_desktop} on the desktop")
-        assert in_field < ROUNDS, "the input method does not work"
-        assert on_desktop <= 2 * in_field + 3, arrived()  # a busy Firefox also loses a few in plain fields
+        assert arrived() == f"{TEXT * ROUNDS}1"

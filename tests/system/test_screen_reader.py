@@ -5,7 +5,6 @@ import os
 import re
 import signal
 import subprocess
-from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -200,13 +199,7 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
         await awaited("Korean", composes)
         await guest.xdotool("type", "--delay", 200, f"0{KEYS * ROUNDS}1")
         await awaited("the last key", lambda: received.read_bytes().endswith(b"1"))
-        arrived = received.read_text().partition("0")[2]
-        composed = await guest.page.run("return document.getElementById('text').value")
-        assert arrived == composed.partition("0")[2]
-        # On a busy machine Firefox and ibus lose a letter before any page gets it (test_input_methods.py).
-        damaged = (Counter(TEXT * ROUNDS) - Counter(arrived)).total()
-        print(f"{damaged} syllables were damaged in the browser")
-        assert damaged <= 12
+        assert received.read_text().partition("0")[2] == f"{TEXT * ROUNDS}1"
 
         await speech.tab_to(owner.display, "Keyboard")
         await owner.xdotool("key", "space")

@@ -9,7 +9,9 @@ import { notify, showHint } from "../notices.ts"
 import { act } from "./actions.ts"
 import { sequence } from "./delivery.ts"
 import { focusKeyboard, isForDesktop } from "./focus.ts"
+import { divertKoreanText } from "./korean-in-firefox.ts"
 import { heldModifiers, IS_APPLE, isAnyLatched, isCommandCtrl, releaseLatched, tap, withLatched } from "./modifiers.ts"
+import type { TextChange } from "./typed-text.ts"
 import { emptyField, hasUnsentText, postponeEmptying, settleText, showComposition, takeChange } from "./typed-text.ts"
 
 /** Keys that only change what other keys type, and those that an input method has taken. */
@@ -140,18 +142,33 @@ function onKeyUp(event: KeyboardEvent): void {
   }
 }
 
-function onText(event: Event): void {
+function noteText(): void {
   awaited = ""
   tap.key = ""
   postponeEmptying()
+}
+
+function onText(event: Event): void {
+  noteText()
   if (!(event instanceof InputEvent && event.isComposing)) sendTyped()
   else if (isAnyLatched())
     setTimeout(commitComposition, 0) // a phone composes even the letter of a shortcut
   else showComposition()
 }
 
+/** Send text that has not entered the field, so what is in the field no longer precedes the desktop's cursor. */
+function onDivertedText(typed: string): void {
+  noteText()
+  sendTyped()
+  settleText()
+  send({ erased: 0, typed })
+}
+
 function sendTyped(): void {
-  const { erased, typed } = takeChange()
+  send(takeChange())
+}
+
+function send({ erased, typed }: TextChange): void {
   if (isAnyLatched() && (erased ? !typed : isCharacter(typed))) {
     stroke(typed || "Backspace") // an on-screen keyboard reports no keys
     return
@@ -165,5 +182,6 @@ export function setUpKeyboard(): void {
   document.addEventListener("keydown", onKeyDown, true)
   keyboardField.addEventListener("keyup", onKeyUp)
   for (const type of ["input", "compositionend"]) keyboardField.addEventListener(type, onText)
+  divertKoreanText(onDivertedText)
   keyboardField.addEventListener("drop", (event) => event.preventDefault())
 }
