@@ -52,8 +52,8 @@ SETTINGS: Final = STANDARD | {
     "privacy.window.maxInnerWidth": 1000,
     "privacy.window.maxInnerHeight": 600,
 }
-STILL_GTK: Final = "[Settings]\ngtk-cursor-blink = false\n"
-"""A blinking caret would keep the encoder and the browser busy."""
+GTK_SETTINGS: Final = "[Settings]\ngtk-cursor-blink = false\ngtk-font-name = DejaVu Sans 10\n"
+"""A blinking caret would keep the encoder and the browser busy. The script's positions in menus depend on the font."""
 SAVING_S: Final = 10.0
 """The time that programs get for the last input, if the result is not yet the expected one."""
 SPOILT_CLICKS: Final = (SPLIT_CLICK, STRETCHED_CLICK)
@@ -230,7 +230,7 @@ async def seated_guest(script: Script, folder: Path) -> AsyncIterator[tuple[Blin
     added = add(home, rights=Level.FULL.rights if script.may_copy else CONTROL | {Right.PASTE})
     files = desktop_files(home, added.device.id) / "home"
     (settings := files / ".config" / "gtk-3.0").mkdir(parents=True)
-    (settings / "settings.ini").write_text(STILL_GTK)
+    (settings / "settings.ini").write_text(GTK_SETTINGS)
     async with AsyncExitStack() as stack:
         machine = await stack.enter_async_context(running(home))
         link = await stack.enter_async_context(slow_link(Random(script.seed), machine.dial, ROUND_TRIP_S))
