@@ -18,7 +18,7 @@ from unittest.mock import patch
 import trio
 from blake3 import blake3
 
-from consensus.time_units import DAY_MS
+from node.alerts.rules import DAY_MS  # 0.7.0 has no consensus.time_units
 from node.backup.calls import IMPORT_RECORDS
 from node.backup.restores.record_import import RecordImportApi
 from node.backup.restores.restore import ChunkLocator
