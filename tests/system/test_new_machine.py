@@ -58,7 +58,8 @@ def test_both_commands_of_the_readme_work_and_leave_the_home_directory_as_it_was
     "commands", ["pip install -q uv; uv sync; uv run pytest", "pip install -q -e '.[dev]'; pytest"], ids=["uv", "pip"]
 )
 def test_usual_tools_need_no_compiler(newcomer, commands):
-    tools = "python3 -m venv ~/tools; PATH=~/tools/bin:$PATH"
+    # uv would download the Python of .python-version from GitHub, and tests contact no outside host.
+    tools = "python3 -m venv ~/tools; PATH=~/tools/bin:$PATH; export UV_PYTHON=python3 UV_PYTHON_DOWNLOADS=never"
     assert " passed" in newcomer.run(f"{IN_CLONE}; {tools}; {commands} -q tests/pipeline/test_seal.py", "ann")
 
 
