@@ -101,6 +101,16 @@ async def check_field_is_only_read(guest):
     await expect(guest)
 
 
+async def check_korean_leaves_the_caret_alone(guest):
+    """test_input_methods.py shows with real input methods that Firefox loses letters otherwise."""
+    field = "document.getElementById('text')"
+    before = await guest.window.page.run(f"return {field}.value")
+    await guest.window.page.run(f"{field}.dispatchEvent(new CompositionEvent('compositionupdate', {{data: '한'}}))")
+    await guest.window.xdotool("type", ". a ")
+    await expect(guest, *keys(". a "))
+    assert await guest.window.page.run(f"return {field}.value") in {f"{before}a ", "\u200ba "}  # a rest empties it
+
+
 async def check_every_named_key(guest):
     """It keeps the keys from the desktop, which would stop at the first that it does not know, so it comes last."""
     outcomes = dict(zip(NAMES, await guest.window.page.run(f"const NAMES = {NAMES};{PRESS_EACH}"), strict=True))
@@ -118,4 +128,6 @@ async def test_key_arrives_or_the_guest_is_told(kind, tmp_path):
         await check_keys_of_input_methods(guest, kind)
         if kind == "chromium":  # only its driver emulates an input method
             await check_field_is_only_read(guest)
+        else:
+            await check_korean_leaves_the_caret_alone(guest)
         await check_every_named_key(guest)
