@@ -28,6 +28,8 @@ from tests.system.waiting import PATIENCE_S, awaited, within
 from tests.websocket_client import websocket
 
 SIZE: Final = (1_200, 1_600)
+UNREAD_DOWNLOADS: Final = Path(__file__).parents[1] / ".run" / "downloads"
+"""For a test that does not look at its downloads. Git ignores the folder."""
 START_S: Final = PATIENCE_S
 EVIDENCE_S: Final = 30
 """The time for a screenshot after a failure. A cancelled test has only twice as long to end (tests/alarm.py)."""
@@ -500,7 +502,7 @@ async def _running(kind: str, command: list[str]) -> AsyncIterator[_Program]:
 
 
 @asynccontextmanager
-async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterator[Browser]:
+async def browser(kind: str = "webkit", downloads: Path = UNREAD_DOWNLOADS) -> AsyncIterator[Browser]:
     """Run webkit, firefox or chromium during the block. Firefox and Chromium save their downloads in `downloads`."""
     if kind == "firefox":
         async with firefox(settings=firefox_downloads(downloads)) as made:
@@ -512,7 +514,7 @@ async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterat
 
 @asynccontextmanager
 async def driven(
-    kind: str, display: str, downloads: Path = Path(), *, has_toolbar: bool = True
+    kind: str, display: str, downloads: Path = UNREAD_DOWNLOADS, *, has_toolbar: bool = True
 ) -> AsyncIterator[Browser]:
     """Run WebKit or Chromium in a window on the given display.
 

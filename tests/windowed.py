@@ -13,7 +13,7 @@ import trio
 
 from node.virtual_desktops.x_server import virtual_display
 from pipeline.sources.x11.display import open_display
-from tests.browser import BY_ID, Browser, driven, firefox
+from tests.browser import BY_ID, UNREAD_DOWNLOADS, Browser, driven, firefox
 from tests.system.waiting import awaited
 from tests.system.windows import window_manager
 
@@ -96,7 +96,7 @@ class Window:
 
 @asynccontextmanager
 async def windowed(
-    kind: str, settings: Mapping[str, object] | None = None, downloads: Path = Path()
+    kind: str, settings: Mapping[str, object] | None = None, downloads: Path = UNREAD_DOWNLOADS
 ) -> AsyncIterator[Window]:
     """Start one of BROWSERS on a display of its own. `settings` are for Firefox, and `downloads` for Chromium."""
     async with (
