@@ -384,7 +384,8 @@ class Home:
                 self.interrupted_restore()
                 or (
                     f"{self.path} is not a data directory yet: create it with `lucid-node init`, "
-                    "or recover a lost one with `lucid-node keys import FILE` or `lucid-node backup restore DIR`"
+                    "or recover a lost one with `lucid-node keys import FILE` or "
+                    f"`lucid-node backup restore {shell_word(self.path)} --from BACKUP`"
                 )
             ) from None
         except OSError as error:

@@ -17,7 +17,7 @@ from node.sessions.received.secret import secret_of
 from node.sessions.replicas.repair_client import repair_session
 from node.sessions.storage.tiers import chunks_of
 from node.text.console import format_time
-from node.wallet.passphrases import passphrase_from_others, unlock
+from node.wallet.passphrases import unlock, use_passphrase_from_others
 from node.wallet.vault import Secrets
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import NEWER_FORMAT, ONLY_EXCERPT, Verdict, verify_bundle
@@ -103,7 +103,7 @@ def bundle_secret(verdict: Verdict, name: str, home: Home, passphrase_file: str 
     handover = verdict.handover
     assert opening is not None
     if handover is not None and not any(recipient.key for recipient in handover.recipients):
-        return open_with_passphrase(handover, passphrase_from_others(passphrase_file, name))
+        return use_passphrase_from_others(passphrase_file, name, partial(open_with_passphrase, handover))
     closed = f"only its owner's keys can decrypt {name}: ask for a bundle created with `export --playable`"
     if not home.vault.exists():
         names = " or ".join(recipient.key.hex() for recipient in handover.recipients) if handover else ""

@@ -15,7 +15,7 @@ from typing import Final
 
 from consensus.ids import NodeId
 from node.admin_log.unlocked import offer_identity, offered_identity
-from node.exits import CommandError, ErrorId, UnavailableError, UsageError, reason
+from node.exits import CheckFailedError, CommandError, ErrorId, UnavailableError, UsageError, reason
 from node.files.input_files import read_input
 from node.files.state_file import OnDamage, StateFile
 from node.home.data_directory import Home, passphrase_file
@@ -158,6 +158,21 @@ def passphrase_from_others(option: str | None, what: str) -> bytes:
     if name := passphrase_file(option):
         return from_file(name)
     raise UsageError(f"{what} requires a passphrase: give it in a file with --passphrase-file")
+
+
+def use_passphrase_from_others(option: str | None, what: str, use: Callable[[bytes], bytes]) -> bytes:
+    """Call `use` with `passphrase_from_others`. If that is wrong and came from the environment, say so."""
+    phrase = passphrase_from_others(option, what)
+    try:
+        return use(phrase)
+    except CheckFailedError as error:
+        if option is not None or sys.stdin.isatty():
+            raise
+        raise CheckFailedError(
+            f"the passphrase is wrong: it was read from {passphrase_file(None)}, which LUCID_PASSPHRASE_FILE names. "
+            f"Give the one that was chosen for {what} with {_OPTION} FILE",
+            error.error_id,
+        ) from error
 
 
 def unlock(home: Home, option: str | None) -> Secrets:

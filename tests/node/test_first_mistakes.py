@@ -164,11 +164,13 @@ def test_extract_warns_of_a_misleading_extension_and_a_short_clip(home, typed, t
 
 
 def test_verify_explains_how_to_get_missing_chunks(recorded, home, capsys):
-    next(file for file in Home(home).chunks.rglob("*") if file.is_file()).unlink()
-    assert main(["--home", str(home), "verify", recorded]) == 1
-    advice = capsys.readouterr().out
-    assert "lucid-node scrub" in advice
-    assert "network" not in advice
+    chunk = next(file for file in Home(home).chunks.rglob("*") if file.is_file())
+    for damage in (lambda: chunk.write_bytes(b"damaged"), chunk.unlink):
+        damage()
+        assert main(["--home", str(home), "verify", recorded]) == 1
+        advice = capsys.readouterr().out
+        assert "lucid-node scrub" in advice
+        assert "network" not in advice
 
 
 def test_finality_statements_are_reworded_with_their_numbers():

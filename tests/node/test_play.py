@@ -83,7 +83,7 @@ def test_stdout_receives_only_the_recording(folder: Path, sessions: dict[str, st
     assert b"Extracted session" in done.stderr
 
 
-def test_playable_bundle_opens_with_its_passphrase(folder: Path, sessions: dict[str, str]) -> None:
+def test_playable_bundle_opens_with_its_passphrase(folder: Path, sessions: dict[str, str], monkeypatch) -> None:
     given = ("--playable-passphrase-file", "given")
     code, result, _ = typed("export", sessions["new"], "--playable", *given, "--out", "given.tar", *OWNER)
     assert (code, result["playable"], result["with_chunks"], result["recipients"]) == (0, True, True, [])
@@ -93,6 +93,10 @@ def test_playable_bundle_opens_with_its_passphrase(folder: Path, sessions: dict[
     assert (code, "--passphrase-file" in stderr) == (2, True)
     code, _, stderr = typed("play", "given.tar", "--out", "given.mp4", "--passphrase-file", "own")
     assert (code, "the passphrase is wrong" in stderr, (folder / "given.mp4").exists()) == (1, True, False)
+    monkeypatch.setenv("LUCID_PASSPHRASE_FILE", "own")
+    code, _, stderr = typed("play", "given.tar", "--out", "given.mp4")
+    assert code == 1
+    assert "read from own, which LUCID_PASSPHRASE_FILE names" in stderr
     assert typed("play", "given.tar", "--out", "given.mp4", "--passphrase-file", "given")[0] == 0
     assert len(tracks((folder / "given.mp4").read_bytes())[0].samples) == len(PICTURES)
 

@@ -108,8 +108,11 @@ def warn_of_omissions(home: Home, wanted: Selection, listed: SessionList, consol
     seen += [workstation_of(row["stored_on"]) for row in listed.rows if row["stored_on"]]
     for name in sorted(wanted.recorders - {THIS}):
         if not is_node_prefix(name, name) and not any(each.is_called(name) for each in seen):
-            known = dict.fromkeys([*(each.title for each in source_workstations(home)), THIS])
-            console.warn(f"no matching session is from a workstation {name!r}: this library has {', '.join(known)}")
+            known = ", ".join(dict.fromkeys([*(each.title for each in source_workstations(home)), THIS]))
+            console.warn(
+                f"no matching session is from a workstation {name!r}: this library has {known} "
+                f"(the name {THIS!r} selects this node's own sessions)"
+            )
 
 
 def _warn_of_local_time(console: Console, utc_rows: list[ListedSession], local_rows: list[ListedSession]) -> None:

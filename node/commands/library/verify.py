@@ -122,6 +122,8 @@ def _print_result(request: VerifyRequest, result: VerifyResult, console: Console
             console.say("`lucid-node scrub` restores missing chunks from a backup that includes them.")
             if has_network:
                 console.say("While the node is running, --from-network fetches them from storage nodes.")
+        elif any(fault.chunk for fault in result.faults):
+            console.say("`lucid-node scrub` repairs damaged chunks from a backup that has an intact copy.")
     else:
         _print_file_verdict(request, result, packaging, console)
     if checks.members:

@@ -26,5 +26,6 @@ def test_local_chunks_stay_readable_while_the_settings_are_invalid(tmp_path: Pat
 
 def test_data_directory_is_checked_only_when_its_records_are_opened(tmp_path: Path) -> None:
     local = LocalSessions.of(Home(tmp_path / "absent"))
-    with pytest.raises(UnavailableError, match="not a data directory yet"), open_for_reading(local.records):
+    with pytest.raises(UnavailableError, match="not a data directory yet") as refusal, open_for_reading(local.records):
         pass
+    assert f"`lucid-node backup restore {tmp_path / 'absent'} --from BACKUP`" in str(refusal.value)
