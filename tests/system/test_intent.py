@@ -121,6 +121,24 @@ async def check_minimised_signs_nothing(window):
     await window.until("!document.hidden && document.hasFocus()")
 
 
+async def check_tab_in_the_background(window, url):
+    """It stands for the hidden page from which Firefox makes a thumbnail."""
+    opened = await window.page.devtools("Target.createTarget", url=url, background=True)
+
+    async def has_loaded():
+        return "Lucid" in (await window.page.devtools("Target.getTargetInfo", **opened))["targetInfo"]["title"]
+
+    await awaited("the other tab", has_loaded)
+    await window.page.run("acks.length = 0")
+    await window.until(f"acks.length > 10 && {LIVE}")
+    await window.xdotool("key", "ctrl+Tab")
+    await window.until("$('state').textContent.includes('another tab')")
+    await window.xdotool("key", "ctrl+w")
+    await window.until("!document.hidden")
+    await window.click("#here")
+    await window.until(LIVE)
+
+
 async def check_second_tab(window, url):
     # Not through the address bar: in a new tab, Chromium sometimes discards the first part of what is typed there.
     await window.page.run(f"open({json.dumps(url)}, '_blank', 'noopener')")
@@ -167,6 +185,8 @@ async def test_guest_signs_only_seen_frames_and_input_needs_live_video(folder, k
             await check_reconnect(window, received)
             await check_pause_blocks_input(window, owner, received)
             await check_minimised_signs_nothing(window)
+            if kind == "chromium":  # only its driver opens a tab in the background
+                await check_tab_in_the_background(window, visit.url)
             await check_second_tab(window, visit.url)
             await window.until("lucid.fileBytes > 0 && !$('evidence-problem').textContent")
             assert await sharing.interrupt() == 0

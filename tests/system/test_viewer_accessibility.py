@@ -37,6 +37,8 @@ async def test_viewer_is_accessible_from_the_consent_to_the_end(tmp_path):
         await window.xdotool("key", "XF86Save")
         async with zoomed(page):
             await check_page(page, "Check the desktop")
+            guest.stage.desk.say("A notice must not cover the report.")
+            await window.until("$('note-text').textContent.includes('must not cover')")
             await window.until(f"{IS_UNCOVERED}('continue') && $('stage').offsetHeight > innerHeight / 5")
         await window.xdotool("key", "shift+F8")
         await window.until("document.activeElement === $('continue')")

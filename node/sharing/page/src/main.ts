@@ -65,6 +65,15 @@ async function chooseRoute(): Promise<Route> {
   return new LinkRoute("deviceSecret" in link ? await signIn(link) : link)
 }
 
+/**
+ * Wait until the page is in view. Firefox loads visited pages again, hidden, to make their thumbnails. Through the
+ * guest's node, such a page would sign the recording notice and take the desktop from the guest's tab.
+ */
+async function waitUntilShown(): Promise<void> {
+  while (document.hidden)
+    await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }))
+}
+
 async function main(): Promise<void> {
   translatePage()
   for (const setUp of PARTS) setUp()
@@ -85,6 +94,7 @@ async function main(): Promise<void> {
   showCard(_("Connecting…"), "")
   setStatus(_("connecting"))
   setVisible("toolbar", true)
+  if (route.isLocal) await waitUntilShown()
   startVisit(route)
 }
 

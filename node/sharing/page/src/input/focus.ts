@@ -91,6 +91,10 @@ export function setUpFocus(): void {
       if (!isTouched && document.activeElement === document.body) reclaim()
     }, 0),
   )
+  // A toolbar that scrolls would leave a control half out of view.
+  byId("toolbar").addEventListener("focusin", ({ target }) => {
+    if (isReleased && target instanceof Element) target.scrollIntoView({ block: "nearest", inline: "nearest" })
+  })
   onClick("type", focusKeyboard) // opens a phone's on-screen keyboard
   on("admitted", () => {
     const isFirst = keyboardField.disabled

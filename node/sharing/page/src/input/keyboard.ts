@@ -8,7 +8,7 @@ import { _ } from "../language/catalogue.ts"
 import { notify, showHint } from "../notices.ts"
 import { act } from "./actions.ts"
 import { sequence } from "./delivery.ts"
-import { focusKeyboard, isForDesktop } from "./focus.ts"
+import { focusKeyboard, isForDesktop, usesTouch } from "./focus.ts"
 import { divertKoreanText } from "./korean-in-firefox.ts"
 import { heldModifiers, IS_APPLE, isAnyLatched, isCommandCtrl, releaseLatched, tap, withLatched } from "./modifiers.ts"
 import type { TextChange } from "./typed-text.ts"
@@ -49,6 +49,7 @@ const US_SYMBOLS: Record<string, string> = {
 }
 
 const HIDDEN_ALT = _("That key was not sent. Tor Browser hides Alt from pages, so press Alt in the Keys panel first.")
+const UNSHIFTED = _("Shift in the Keys panel does not act on your input method. Hold the Shift key instead.")
 const UNNAMED = _("your browser did not say which key you pressed; look for it in the Keys panel")
 
 /** The character whose key is down, until its text arrives. With Alt, Tor Browser reports the plain key and no text. */
@@ -151,9 +152,13 @@ function noteText(): void {
 function onText(event: Event): void {
   noteText()
   if (!(event instanceof InputEvent && event.isComposing)) sendTyped()
-  else if (isAnyLatched())
+  else if (isAnyLatched() && usesTouch())
     setTimeout(commitComposition, 0) // a phone composes even the letter of a shortcut
-  else showComposition()
+  else {
+    if (isAnyLatched()) notify(UNSHIFTED)
+    releaseLatched()
+    showComposition()
+  }
 }
 
 /** Send text that has not entered the field, so what is in the field no longer precedes the desktop's cursor. */

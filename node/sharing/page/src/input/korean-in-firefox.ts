@@ -6,7 +6,8 @@
 // that letter. The caret moves in this way for every space, and with ibus for every finished syllable.
 //
 // So while the guest types Korean, such text goes to the desktop without entering the field, and only compositions move
-// the caret. Other scripts are left alone, because some input methods revise the text before the caret.
+// the caret. The price is that a conversion to Hanja sees the earlier syllables without their spaces, or with ibus not
+// at all. Other scripts are left alone, because some input methods revise the text before the caret all the time.
 
 import { keyboardField } from "../dom.ts"
 import { usesTouch } from "./focus.ts"

@@ -1,6 +1,7 @@
 // The modifier keys: those that the guest holds, and those latched in the Keys panel because Tor Browser hides Alt.
-import { element, setVisible } from "../dom.ts"
+import { element, keyboardField, setVisible } from "../dom.ts"
 import { recall, remember } from "../storage.ts"
+import { usesTouch } from "./focus.ts"
 
 const LETTERS = ["c", "a", "s", "m"]
 export const IS_APPLE = /Mac|iPhone|iPad/.test(navigator.platform)
@@ -33,6 +34,10 @@ export function releaseLatched(): void {
 }
 
 function show(): void {
+  // An input method does not know of the latch, and would compose the letter of a shortcut. It ignores a read-only
+  // field, but so does a phone's keyboard.
+  const awaitsShortcut = !usesTouch() && [...latched].some((letter) => letter !== "s")
+  if (keyboardField.readOnly !== awaitsShortcut) keyboardField.readOnly = awaitsShortcut
   for (const button of latchButtons)
     button.setAttribute("aria-pressed", String(latched.has(button.dataset.modifier ?? "")))
 }
