@@ -27,13 +27,15 @@ from tests.system.input_methods import KEYS, ROUNDS, TEXT, input_method
 from tests.system.notifications import SERVER, busctl, private_bus
 from tests.system.programs import program
 from tests.system.waiting import awaited, within
+from tests.system.windows import window_manager
 from tests.windowed import REAL_FOCUS, windowed, xdotool
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 GUEST, OWNER = 0, 1
 NOTIFICATION_SERVER = "/usr/lib/mate-notification-daemon/mate-notification-daemon"
-KEY_ECHOES = {"tab ", "left shift "}
+NEW_FOCUS = "return document.activeElement === left ? '' : document.activeElement.innerText.trim()"
+SILENCE_S = 15
 LICENSE = Path(__file__).parents[2] / "LICENSE"
 SCROLLS = f'while :; do while read -r line; do echo "$line"; sleep 0.1; done < {LICENSE}; done'
 
@@ -63,15 +65,22 @@ class Speech:
             while not self.has_said(words):
                 await trio.sleep(0.1)
 
-    async def tab_to(self, display, words, key="Tab"):
+    async def tab_to(self, window, words, key="Tab"):
+        """Press a key until Orca says these words about the control that has the focus.
+
+        Orca lags on a busy machine, so its latest sentence can be about the control before. It also skips a control
+        that gets the focus just after the page does.
+        """
         for _ in range(40):
             self._heard = len(self.sentences)
-            await xdotool(display, "key", key)
-            with within(lambda: f"Orca has named no control after {self.sentences}"):
-                while not {*self.sentences[self._heard :]} - KEY_ECHOES:
+            await window.page.run("window.left = document.activeElement")
+            await window.xdotool("key", key)
+            name = ""
+            with trio.move_on_after(SILENCE_S):
+                while not (name and any(name in sentence for sentence in self.sentences[self._heard :])):
                     await trio.sleep(0.1)
-            await trio.sleep(0.3)
-            if self.has_said(words):
+                    name = await window.page.run(NEW_FOCUS)
+            if name and words.startswith(name) and self.has_said(words):
                 return
         raise AssertionError(f"Orca never said {words!r}: {self.sentences}")
 
@@ -155,6 +164,8 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
         enter = stack.enter_async_context
         owner, speech = await enter(desktop_with_orca(folder / "owner", monkeypatch))
         shared = await enter(virtual_display(1280, 720))
+        # Without a window manager the focus follows the pointer, and a late click after that stops the guest's input.
+        await enter(window_manager(shared))
         xterm = ["env", "LC_ALL=C.UTF-8", "xterm", "-display", shared, "-geometry"]
         await enter(child([*xterm, "200x40+0+0", "-e", SCROLLS]))
         await enter(child([*xterm, "200x12+0+540", "-e", f"stty -icanon; cat > {received}"]))
@@ -182,9 +193,10 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
         await owner.page.show(f"http://127.0.0.1:{port}/remote")
         await speech.says("Live now · Lucid")
         await owner.xdotool("key", "F6")  # from the address bar to the page
-        await speech.tab_to(owner.display, "Admit with control push button")
+        await speech.tab_to(owner, "Admit with control push button")
         assert "control" not in find_indicator(shared).buttons
         await owner.xdotool("key", "Return")
+        await sharing.until("may use: keyboard, mouse.")
         await speech.says("has connected.")
 
         await guest.until("document.querySelector('canvas').width === 1280")
@@ -201,7 +213,7 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
         await awaited("the last key", lambda: received.read_bytes().endswith(b"1"))
         assert received.read_text().partition("0")[2] == f"{TEXT * ROUNDS}1"
 
-        await speech.tab_to(owner.display, "Keyboard")
+        await speech.tab_to(owner, "Keyboard")
         await owner.xdotool("key", "space")
         await sharing.until("may use: mouse.")
         await speech.says("off")
@@ -212,7 +224,7 @@ async def test_blind_owner_hosts_a_guest_who_types_korean_at_one_megabit(folder,
             await speech.says(f"writes: {text}")
         await visiting.interrupt()
         await speech.says("has disconnected.")
-        await speech.tab_to(owner.display, "Stop sharing", "shift+Tab")
+        await speech.tab_to(owner, "Stop sharing", "shift+Tab")
         await owner.xdotool("key", "Return")
         await speech.says("The recording has ended.")
         assert await sharing.wait() == 0
