@@ -183,4 +183,7 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         roles = {row["node"]: (row["role"], bool(row.get("no_vote"))) for row in listed}
         assert [*map(roles.get, members)] == [("voter", False)] * 3 + [("member", True)] * (nodes - 3)
         assert [finding for status in statuses for finding in status_findings(status)] == []
+        # LMDB grows by whole pages: 15 equal blocks took between 4 and 37 kB. The forecast takes upper values for
+        # blocks and reports, so it is about a fifth too high, which is the safe side for a disk.
+        assert 0.9 <= expected.pop("chain") / measured.pop("chain") <= 1.6
         assert expected == pytest.approx(measured, rel=0.25), f"{grown['height']} of {EPOCHS * EPOCH_SLOTS} slots led"
