@@ -28,7 +28,7 @@ from tests.system.notifications import SERVER, busctl, private_bus
 from tests.system.programs import program
 from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager
-from tests.windowed import REAL_FOCUS, windowed, xdotool
+from tests.windowed import REAL_FOCUS, windowed
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
