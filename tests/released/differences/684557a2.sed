@@ -14,3 +14,6 @@ s/(program\(owner.home.path, "share", "--rdp", "--allow", "keyboard")\)/\1, "--f
 # under the same names, followed by two new ones: their checksums and an index.
 /^        assert \(await owner.get\(f"\/sessions\/\{too_many\}\/delete"\)\).status_code == 400$/s/400/200/
 /zipfile.ZipFile\(BytesIO\(\(await owner.post\(f"\{both\}\/export"/,/\[b"ftyp"\] \* 2\)$/s/namelist\(\)/namelist()[:-2]/g
+
+# Some builds of Python have no os.memfd_create, which the fake desktop calls.
+s/\bos\.memfd_create\(/__import__("pipeline.linux_calls").linux_calls.memfd_create(/
