@@ -56,8 +56,10 @@ async def test_only_voter_that_starts_ahead_of_new_members_signs_nothing(tmp_pat
             await homes.until(1, lambda status: status["chain"]["final_hour"] > 0)
         async with homes.daemon(0, clocks.prefix):
             future = (await homes.until(0, lambda status: len(status["peers"]) == 2))[-1]["hour"]
-            chain = (await homes.until(0, lambda status: status["hour"] > future + 3))[-1]["chain"]
-            assert (chain["clock_verdict"], chain["on_time"]) == ("outvoted", False), chain
+            await homes.until(0, lambda status: status["hour"] > future + 3)
+            # While only one member's response counts, the verdict is a tie. The node signs in neither case.
+            seen = await homes.until(0, lambda status: status["chain"]["clock_verdict"] == "outvoted")
+            assert not any(status["chain"]["on_time"] for status in seen), seen
         async with homes.daemon(0):
             now = (await homes.until(1, bool))[-1]["hour"]
             seen = await homes.until(1, lambda status: status["chain"]["final_hour"] > now)

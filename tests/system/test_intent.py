@@ -302,7 +302,9 @@ async def test_share_applies_frame_rate_and_audit_settings(folder):
             await sharing.until("Guests may use")
             assert await sharing.interrupt() == 0
         await typed(homes.path(0), "play", "last", "--stream", "audit", "--out", str(folder / "trail"))
-        assert re.findall(r'"k":"(\w+)"', (folder / "trail").read_text())[:4] == ["start", "gap", "allow", "allow"]
+        events = map(json.loads, (folder / "trail").read_text().splitlines())
+        kinds = [event["k"] for event in events if "stream" not in event]  # a busy machine can leave a gap in the video
+        assert kinds[:4] == ["start", "gap", "allow", "allow"]
         assert '"k":"key"' not in (folder / "trail").read_text()
         await typed(homes.path(0), "export", "last", "--out", str(folder / "bundle"))
         assert b"15 fps" in (folder / "bundle").read_bytes()
