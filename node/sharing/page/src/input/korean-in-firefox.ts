@@ -12,7 +12,7 @@
 import { keyboardField } from "../dom.ts"
 import { usesTouch } from "./focus.ts"
 
-const IS_FIREFOX = "mozInnerScreenX" in window
+const IS_FIREFOX = "mozInnerScreenX" in globalThis
 const HANGUL = /\p{Script=Hangul}/u
 const OTHER_LETTER = /(?!\p{Script=Hangul})\p{L}/u
 
