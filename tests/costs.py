@@ -20,7 +20,7 @@ LAST_COMPLETE_RUN: Final = ROOT / ".run" / "test-times-all.tsv"
 STORED_LONG: Final = ROOT / "tests" / "costs-long.tsv"
 LONG_RUNS: Final = ROOT / ".run" / "test-times-long.tsv"
 """The latest time of each long test, from all runs."""
-CHEAP_SHARE: Final = 0.035
+CHEAP_SHARE: Final = 0.015
 """The default run has the cheapest files, up to this share of the total. A share means the same on every machine."""
 
 
