@@ -104,7 +104,8 @@ class Gate:
 
 
 def _clocks(item: pytest.Item) -> Cost:
-    return Cost(time.monotonic(), item.config.stash[PROCESSES].cpu_seconds())
+    # Not time.monotonic: a worker's last test is measured before its teardown, and may have replaced that.
+    return Cost(time.perf_counter(), item.config.stash[PROCESSES].cpu_seconds())
 
 
 class GatedWorker:
