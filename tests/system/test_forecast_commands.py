@@ -186,7 +186,8 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         # LMDB grows by whole pages: 15 equal blocks took between 4 and 37 kB. The forecast takes upper values for
         # blocks and reports, so it is about a fifth too high, which is the safe side for a disk.
         assert 0.9 <= expected.pop("chain") / measured.pop("chain") <= 1.6
+        slots_led = f"{grown['height']} of {EPOCHS * EPOCH_SLOTS} slots led"
         # The estimate counts a copy for every mesh peer, but a router skips a message's author and its sender. Of
         # five copies among six nodes, that leaves 4.2 if the author's always arrives first, and 3.5 at the least.
-        assert 0.75 <= expected.pop("idle traffic") / measured.pop("idle traffic") <= 1.5
-        assert expected == pytest.approx(measured, rel=0.25), f"{grown['height']} of {EPOCHS * EPOCH_SLOTS} slots led"
+        assert 0.75 <= expected.pop("idle traffic") / measured.pop("idle traffic") <= 1.5, slots_led
+        assert expected == pytest.approx(measured, rel=0.25), slots_led
