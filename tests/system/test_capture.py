@@ -180,7 +180,7 @@ async def test_focused_window_and_clipboard_owner_are_logged(titles: bool) -> No
         assert [entry["title"] for entry in focus[:2]] == ["Ledger 2024 ü", "Other 2024 ü"]
     else:
         assert all("title" not in entry for entry in heard.lines)
-        assert b"2024" not in heard.raw
+        assert b" 2024 " not in heard.raw  # without the spaces, it could be part of a time or a process ID
     clipboard = [entry for entry in heard.lines if entry["k"] == "clipboard"]
     assert [(entry["selection"], entry["class"]) for entry in clipboard] == [
         ("CLIPBOARD", "Notes"),

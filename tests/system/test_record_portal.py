@@ -126,4 +126,4 @@ async def test_messages_name_the_lock_and_the_missing_consent(
         text = await printed("play", "last", *span, *options, "--out", str(plaintext_home.parent / f"{number}.mp4"))
         assert f"the whole clip is in a gap, in which no video was recorded: {gap['reason']}" in text
         assert "no tiles" not in text
-    assert "gap" not in await printed("play", "last", "--to", "1h", "--out", str(plaintext_home.parent / "all.mp4"))
+    assert " gap" not in await printed("play", "last", "--to", "1h", "--out", str(plaintext_home.parent / "all.mp4"))

@@ -70,7 +70,8 @@ def hidden_texts(firm):
     ids = [
         text[:12] for text in (*firm.of("bob"), *firm.of("cy"), *firm.of("office"), firm.keys["bob"], firm.keys["cy"])
     ]
-    return re.compile("|".join([*ids, "BOB", "OFFICE", "by bob", ">cy<", "case of bob"]))
+    # Pages hold random base64, in which a short word appears by chance, but never with the space of a label.
+    return re.compile("|".join([*ids, "BOB ", "OFFICE ", "by bob", ">cy<", "case of bob"]))
 
 
 async def send(client, method, path, **options):
@@ -171,7 +172,7 @@ async def test_lists_have_only_the_own_workstations(firm, capsys):
                 if client is owner:
                     assert path == "/" or hidden.search("".join(texts)), f"{path} would show what is hidden"
                 else:
-                    assert (hidden.findall("".join(texts)), bool(re.search("ANN|of ann", texts[0]))) == (
+                    assert (hidden.findall("".join(texts)), bool(re.search("ANN |of ann", texts[0]))) == (
                         [],
                         path != "/api/v1/sessions",
                     ), path

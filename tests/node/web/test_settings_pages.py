@@ -64,7 +64,7 @@ async def test_other_roles_and_all_tokens_are_refused(ann: Operator) -> None:
 async def test_every_setting_is_shown_except_the_values_of_secrets(ann: Operator) -> None:
     hook = "http://127.0.0.1:9/s3cret"
     assert (await ann.post("/settings/alerts", {"alerts_webhook": hook}))[0] == 303
-    assert "TRON" not in (await ann.client.get("/settings/advanced")).text
+    assert not re.search(r"\bTRON\b", (await ann.client.get("/settings/advanced")).text)
     assert not re.search(
         "|".join(re.escape(spec.path) for spec in SETTINGS.values()), (await ann.client.get("/settings")).text
     )
