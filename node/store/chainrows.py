@@ -20,6 +20,7 @@ from consensus.blocks.compression import MARK, compress, expand
 from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import keccak256
 from node.store.compaction import has_space, install_successor, successor_of
+from node.store.creation import create_data_file
 from node.store.damage_reports import CORRUPTION, report_damage
 from node.store.integrity import DATA, is_truncated
 from node.store.residency import Residency
@@ -220,6 +221,8 @@ def _open(path: Path, **options: Unpack[_Options]) -> Iterator[LmdbRows]:
 
 def _environment(path: Path, options: _Options) -> "lmdb.Environment":
     try:
+        if not options.get("readonly"):
+            create_data_file(path)
         env = lmdb.open(os.fsencode(path), readahead=False, **options)
         _map_ahead(env, options["map_size"])
     except CORRUPTION as error:

@@ -29,6 +29,7 @@ from node.files.file_lock import open_lock, try_lock
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
 from node.store.compaction import compact_store
 from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row
+from node.store.creation import create_data_file
 from node.store.damage_reports import CORRUPTION, report_damage
 from node.store.integrity import (
     COMPACTION_REQUEST,
@@ -398,6 +399,7 @@ def _compact_if_requested(path: Path, map_bytes: int) -> None:
 
 def _environment(path: Path, map_bytes: int) -> lmdb.Environment:
     try:
+        create_data_file(path)
         env = lmdb.open(os.fsencode(path), map_size=map_bytes, mode=0o600, max_readers=512)
         env.reader_check()  # readers that were killed still pin pages
     except lmdb.Error as error:
