@@ -87,10 +87,20 @@ def _database(machine, known):
         yield
 
 
+def _link_programs_of_opt(folder):
+    """Keep the programs in /opt, which may include this Python, within reach while a folder hides it."""
+    (real := Path("/run/opt")).mkdir()
+    run("mount", "--rbind", "/opt", real)
+    for program in real.iterdir():
+        if program.name != "lucid":
+            (folder / program.name).symlink_to(program)
+
+
 @contextmanager
 def _system(machine, _known):
     for name in ("etc/systemd/system", "opt"):
         (machine.user / name).mkdir(parents=True)
+    _link_programs_of_opt(machine.user / "opt")
     for name in ("passwd", "group", "ld.so.cache"):
         shutil.copy(f"/etc/{name}", machine.user / "etc")
     _add_program("systemctl", SYSTEMCTL.format(real=shutil.which("systemctl")))
