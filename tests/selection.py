@@ -76,6 +76,7 @@ MEASURING: Final = (
     "tests/system/test_demonstration.py",
     "tests/system/test_devnet.py",
     "tests/system/test_devnet_trial.py",
+    "tests/system/test_input_methods.py",
     "tests/system/test_power_cuts.py",
     "tests/system/test_stalled_work.py",
     "tests/system/test_traffic.py",
@@ -84,7 +85,9 @@ MEASURING: Final = (
 )
 """The files whose long tests measure delays or rates, or keep to a timetable. Each runs alone, after all the others.
 
-An emulated machine is among them, because its clock keeps running while it waits for the CPU.
+An emulated machine is among them, because its clock keeps running while it waits for the CPU. So are the input
+methods, which bring their own load. With more, Chromium draws nothing while it works through the waiting keys, and the
+desktop rightly stops input that was typed at a picture over 40 seconds old.
 """
 
 COVERED: Final = ("tests/consensus", "tests/vectors")
