@@ -35,7 +35,7 @@ _LINUX_CALLS: Final = """
 import fcntl, os, signal
 from linux_calls import call_libc
 if not hasattr(os, "pidfd_open"):
-    os.pidfd_open = lambda pid: call_libc("syscall", 434, pid, 0)
+    os.pidfd_open = lambda pid, flags=0: call_libc("syscall", 434, pid, flags)
     signal.pidfd_send_signal = lambda pidfd, number: call_libc("syscall", 424, pidfd, number, None, 0)
     os.memfd_create = lambda name, flags=1: call_libc("memfd_create", name.encode(), flags)
     os.MFD_CLOEXEC, os.MFD_ALLOW_SEALING, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK = 1, 2, 1033, 2
