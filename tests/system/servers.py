@@ -183,11 +183,17 @@ async def _keep_relays_busy(private_tor):
     for the link's next cell. In an idle network, the guest's tor would never learn that the owner's has stopped, and
     would send every request into a dead circuit. Source: tor, circuitmux_append_destroy_cell.
     """
-    relays = [file.read_text().split()[1] for file in private_tor.folder.glob("*/fingerprint")]
-    assert relays
+    relays = dict(file.read_text().split() for file in private_tor.folder.glob("*/fingerprint"))
     async with open_control(private_tor.controls[0]) as control:
         while True:
-            circuits = [await control.begin_circuit(link) for link in permutations(relays, 2)]
+            circuits = []
+            for link in permutations(relays.values(), 2):
+                try:
+                    circuits.append(await control.begin_circuit(link))
+                except TorCommandError:
+                    if relays["authority"] not in link:  # the network's first consensus may omit the authority
+                        raise
+            assert circuits
             await trio.sleep(3)
             for circuit in circuits:
                 with suppress(TorCommandError):  # it has closed in the meantime
