@@ -13,6 +13,7 @@ opened, whether it is closed and how many chunks are committed, so the search ru
 """
 
 import json
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.metadata import version
 from typing import Any, Final
@@ -185,6 +186,15 @@ def attributes_of(terms: PayloadAttributes, spec: ChainSpec) -> Attributes:
     )
 
 
+def _while_time_remains(transactions: Sequence[bytes], required: int, limit_ms: int) -> Iterator[bytes]:
+    """Yield the first `required` transactions, and the others until the caller has spent `limit_ms` on them all."""
+    deadline = time.monotonic() + limit_ms / 1000
+    for number, transaction in enumerate(transactions):
+        if number >= required and time.monotonic() >= deadline:
+            return
+        yield transaction
+
+
 def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
     """Return the recipient and calldata of each transaction in an RLP block. Raises InvalidPayloadError."""
     calls = []
@@ -257,11 +267,16 @@ class Engine:
 
     # ------------------------------------------------------------------ blocks
 
-    def _build(self, terms: PlainTerms, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
+    def _build(
+        self, terms: PlainTerms, transactions: Sequence[bytes], optional: int = 0, limit_ms: int = 0
+    ) -> tuple[Digest, bytes]:
+        """Build a payload that omits as many of the last `optional` transactions as do not fit into `limit_ms`."""
         asked = decode_terms(terms)
         parent = self._name(terms[0])
+        required = len(transactions) - optional
         while True:
-            name, block = self._evm.build(parent, attributes_of(asked, self._spec), transactions)
+            offered = _while_time_remains(transactions, required, limit_ms)
+            name, block = self._evm.build(parent, attributes_of(asked, self._spec), offered)
             events = events_of(self._evm.get_built(name), asked.rules)
             payload = (
                 encode_payload(events, block)

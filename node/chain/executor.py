@@ -147,9 +147,15 @@ class Executor(WorkerClient):
 
     # ------------------------------------------------------------------ requests
 
-    async def build(self, terms: PayloadAttributes, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
-        """Build a payload from the valid ones among `transactions`. Raises KeyError for an unknown parent."""
-        name, payload = await self.ask(Verbs.BUILD, encode_terms(terms), list(transactions))
+    async def build(
+        self, terms: PayloadAttributes, transactions: Sequence[bytes], optional: Sequence[bytes] = (), limit_ms: int = 0
+    ) -> tuple[Digest, bytes]:
+        """Build a payload from the valid ones among `transactions`, and then `optional` until `limit_ms` have passed.
+
+        Raises KeyError for an unknown parent.
+        """
+        offered = [*transactions, *optional]
+        name, payload = await self.ask(Verbs.BUILD, encode_terms(terms), offered, len(optional), limit_ms)
         return name, payload
 
     async def validate(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:

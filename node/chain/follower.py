@@ -40,6 +40,13 @@ from node.runtime.log import EventLog
 TOPIC: Final = "transactions"
 MINT_FEE_WEI: Final = 1_000_000 * BASE_FEE
 """The maximum fee per gas that a proposer pays for the mint call, without which its block is invalid."""
+BUILD_SHARE: Final = 3
+"""A proposer executes transactions for a third of the time until the vote. The block must also travel, and be executed
+by the voters.
+
+A payload is useless after its slot. Without a limit, a backlog that takes longer than a slot to execute would be tried
+again in every slot, and the chain would never get another block.
+"""
 HEAD_POLL_S: Final = 1.0
 """How often to check whether votes have moved the head without a new block."""
 REBROADCAST_SLOTS: Final = 32
@@ -223,8 +230,10 @@ class Chain:
         account = terms.recipient if terms.recipient in self._keys else self._account
         signed = await self._sign_calls(terms.parent, own, account)
         waiting = self.mempool.best_after(BASE_FEE, account, len(signed))
+        limit_ms = self.participant.params.vote_ms // BUILD_SHARE
         try:
-            name, payload = await self.executor.build(terms, [*signed, *waiting])
+            # The first pending transaction is never left out, so a backlog shrinks however slow the machine is.
+            name, payload = await self.executor.build(terms, [*signed, *waiting[:1]], waiting[1:], limit_ms)
         except (PayloadRefusedError, WorkerCrashedError) as error:
             self._log.error(
                 "payload.unbuilt", slot=terms.slot, reason=str(error), mend="the pending transactions have been dropped"

@@ -14,7 +14,7 @@ EIP-7623 receipts understated the gas paid, and some invalid transactions were a
 Source: docs/internals/architecture.md; the Engine API's payload attributes.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 import rlp
@@ -158,10 +158,11 @@ class Evm:
     def __contains__(self, name: Digest) -> bool:
         return self._rows.get(name) is not None
 
-    def build(self, parent: Digest, attributes: Attributes, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
+    def build(self, parent: Digest, attributes: Attributes, transactions: Iterable[bytes]) -> tuple[Digest, bytes]:
         """Build a payload and return its hash and bytes. Transactions keep their order, and invalid ones are skipped.
 
-        The payload is not stored until it is passed to `execute`. Raises KeyError for an unknown parent.
+        Each transaction is executed before the next is taken from the iterable. The payload is not stored until it is
+        passed to `execute`. Raises KeyError for an unknown parent.
         """
         layer = UncommittedRows(self._rows)
         vm = self._vm(layer, parent, attributes)

@@ -13,6 +13,7 @@ from consensus.blocks.actions import BuildPayload, ExecutePayload
 from consensus.blocks.block import Block, BlockBody, block_id
 from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Digest
+from consensus.params import DEVNET
 from consensus.records import pack
 from consensus.replicas.session_events import BUSY
 from node.chain import oracle_updates
@@ -42,6 +43,7 @@ class FollowerHarness:
         self.replayed: list[bytes] = []
         self.kept: dict[Digest, bytes] = {}
         self.spec = ChainSpec(1, 0, (), 5)
+        self.params = DEVNET
         self.refuses = False
         first = BUILDER.genesis
         self.blocks: list[Block] = []
@@ -80,7 +82,7 @@ class FollowerHarness:
     async def account(self, _payload: Digest, _address: bytes) -> Any:
         return SimpleNamespace(nonce=0, wei=10**18)
 
-    async def build(self, _terms: PayloadAttributes, transactions: list[bytes]) -> tuple[Digest, bytes]:
+    async def build(self, _terms: PayloadAttributes, transactions: list[bytes], *_optional) -> tuple[Digest, bytes]:
         self.built = transactions
         return named(9), b""
 
