@@ -300,9 +300,10 @@ class Chain:
         except KeyError:  # its branch was not canonical when the chain was pruned
             await self._catch_up(head.id)
             await self.executor.follow(name)
-        whose = [*{*self.mempool.senders, self._account}]
+        whose = [*{*self.mempool.watched, self._account}]
         accounts = dict(zip(whose, await self.executor.accounts(name, whose), strict=True))
-        self.mempool.settle(accounts, head.slot)
+        if orphaned := self.mempool.settle(accounts, head.slot):
+            self._log.info("transactions.orphaned", slot=head.slot, count=orphaned)
         lucid = await self.executor.lucid(name, self._account)
         self.balance = AccountBalance(self._account, accounts[self._account].wei, lucid)
         self._notify_mempool_state()
@@ -416,8 +417,8 @@ class Chain:
         return await self.executor.locations(transactions)
 
     def waits(self, transaction: bytes) -> bool:
-        """Return whether a transaction is in the mempool."""
-        return transaction in self.mempool
+        """Return whether a transaction is in the mempool, and need not be submitted again."""
+        return self.mempool.is_circulating(transaction)
 
     async def submit(self, data: bytes) -> Transaction:
         """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""

@@ -9,6 +9,7 @@ node.
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from heapq import heapify, heappop, heappush
 from typing import Final, NamedTuple
 
@@ -33,6 +34,10 @@ most half the size of the transactions.
 """
 ROUND_GAS: Final = 500_000
 """At equal tips, each account gets this much of a block before any gets more."""
+REMEMBERED_HEADS: Final = 8
+"""For so many heads, an included transaction is pending again if its block is orphaned. Competing blocks are resolved
+within a slot or two. After a longer fork, such as a partition, only its sender can send it again.
+"""
 
 
 class _Turn(NamedTuple):
@@ -76,6 +81,13 @@ class Mempool:
         self._arrivals: dict[bytes, int] = {}
         self._standings: dict[Address, _Standing] = {}
         """Kept until an account changes, because a full pool evicts for every transaction that arrives."""
+        self._included = deque[list[tuple[Transaction, bytes]]](maxlen=REMEMBERED_HEADS)
+        """What each of the latest heads has taken from the pool."""
+        self._taken_back = set[bytes]()
+        """The hashes of pending transactions from orphaned blocks. Whatever their sender sends next replaces them.
+
+        That includes the same transaction, so that it is gossiped again to the peers that have dropped it.
+        """
         self.recent = RecentBlocks()
         self.taken = 0
         """The total number of transactions ever added."""
@@ -86,6 +98,10 @@ class Mempool:
 
     def __contains__(self, transaction: bytes) -> bool:
         return transaction in self._hashes
+
+    def is_circulating(self, transaction: bytes) -> bool:
+        """Return whether a transaction is pending, and no block can have made the peers drop it."""
+        return transaction in self._hashes and transaction not in self._taken_back
 
     def get(self, transaction: bytes) -> bytes | None:
         """Return a pending transaction's bytes by its hash, or None."""
@@ -100,6 +116,11 @@ class Mempool:
         """The senders of pending transactions."""
         return tuple(self._waiting)
 
+    @property
+    def watched(self) -> set[Address]:
+        """The accounts that `settle` needs: the senders of pending and of recently included transactions."""
+        return {*self._waiting, *(transaction.sender for taken in self._included for transaction, _ in taken)}
+
     def knows(self, sender: Address) -> bool:
         """Return whether an account's state at the head is known."""
         return sender in self._accounts
@@ -111,7 +132,7 @@ class Mempool:
 
     def add(self, transaction: Transaction, data: bytes) -> None:
         """Add a transaction. Raises DuplicateTransactionError, or MalformedError with the reason for rejecting it."""
-        if transaction.hash in self._hashes:
+        if self.is_circulating(transaction.hash):
             raise DuplicateTransactionError
         nonce, wei = self._accounts.get(transaction.sender, (0, 0))
         if transaction.sender in self._accounts:
@@ -127,7 +148,7 @@ class Mempool:
                 )
         mine = self._waiting.get(transaction.sender, {})
         before = mine.get(transaction.nonce)
-        if before is not None and not _is_better(transaction, before[0]):
+        if before is not None and before[0].hash not in self._taken_back and not _is_better(transaction, before[0]):
             raise MalformedError(f"replacement transaction underpriced: raise both fees by at least {BUMP_PERCENT} %")
         if before is None and len(mine) >= ACCOUNT_MOST:
             last = max(mine)
@@ -163,26 +184,55 @@ class Mempool:
     def _drop(self, sender: Address, nonce: int) -> None:
         transaction, data = self._waiting[sender].pop(nonce)
         del self._hashes[transaction.hash], self._arrivals[transaction.hash]
+        self._taken_back.discard(transaction.hash)
         self._bytes -= len(data)
         self._standings.pop(sender, None)
         if not self._waiting[sender]:
             del self._waiting[sender]
 
-    def settle(self, accounts: Mapping[Address, tuple[int, int]], slot: int = 0) -> None:
-        """Set each account's nonce and balance at a new head, and drop included or unaffordable transactions."""
+    def settle(self, accounts: Mapping[Address, tuple[int, int]], slot: int = 0) -> int:
+        """Set each account's nonce and balance at a new head, and drop included or unaffordable transactions.
+
+        Take back the transactions of orphaned blocks, and return their number.
+        """
         self._accounts = dict(accounts)
         self._standings.clear()
-        included = [
-            transaction
+        taken = [
+            (transaction, data)
             for sender, (following, _) in accounts.items()
-            for transaction, _ in self._waiting.get(sender, {}).values()
+            for transaction, data in self._waiting.get(sender, {}).values()
             if transaction.nonce < following
         ]
+        included = [transaction for transaction, _ in taken]
         self.recent.add(slot, included)
         for sender in {transaction.sender for transaction in included if transaction.gas > ROUND_GAS}:
             self._arrivals |= {pending.hash: self.taken for pending, _ in self._waiting[sender].values()}
         for sender in self.senders:
             self._drop_stale(sender)
+        orphaned = self._take_back_orphaned()
+        self._included.append(taken)
+        return orphaned
+
+    def _take_back_orphaned(self) -> int:
+        """Add the remembered transactions whose nonces are unused again, and return their number.
+
+        Gossip delivers a transaction once. If every node dropped it for a block that then lost to a smaller one, it
+        would never be included, and nor would any later transaction of its account.
+        """
+
+        def is_orphaned(transaction: Transaction) -> bool:
+            return self.knows(transaction.sender) and transaction.nonce >= self._accounts[transaction.sender][0]
+
+        orphaned = [entry for taken in self._included for entry in taken if is_orphaned(entry[0])]
+        for taken in self._included:
+            taken[:] = [entry for entry in taken if not is_orphaned(entry[0])]
+        for transaction, data in orphaned:
+            if transaction.nonce not in self._waiting.get(transaction.sender, {}):
+                with suppress(MalformedError):  # its account is full, or cannot pay on this branch
+                    self.add(transaction, data)
+                if transaction.hash in self:
+                    self._taken_back.add(transaction.hash)
+        return len(orphaned)
 
     def _drop_stale(self, sender: Address) -> None:
         """Drop a known account's transactions that have a used nonce or that it cannot afford."""

@@ -51,7 +51,7 @@ class Served:
         self.head = Digest(name)
         moved, self._moved = self._moved, trio.Event()
         moved.set()
-        self.mempool.settle({one: self._account(one) for one in self.mempool.senders})
+        self.mempool.settle({one: self._account(one) for one in self.mempool.watched})
 
     def _account(self, address: Address) -> tuple[int, int]:
         ((nonce, wei),) = self.engine.verbs["accounts"](self.head, [address])

@@ -58,7 +58,7 @@ class Branches:
         self.evm.follow(name)
         self.head, self.head_number = name, self.evm.header(name).block_number
         view = self.evm.at(name)
-        self.mempool.settle({one: (view.nonce(one), view.balance(one)) for one in self.mempool.senders})
+        self.mempool.settle({one: (view.nonce(one), view.balance(one)) for one in self.mempool.watched})
         moved, self._moved = self._moved, trio.Event()
         moved.set()
 
@@ -87,7 +87,7 @@ class Branches:
         return TransactionAt(location.name, header.block_number, header.timestamp, ok)
 
     def waits(self, transaction: bytes) -> bool:
-        return transaction in self.mempool
+        return self.mempool.is_circulating(transaction)
 
     async def submit(self, data: bytes) -> Transaction:
         one = read(data, SPEC.chain_id)

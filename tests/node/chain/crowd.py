@@ -127,7 +127,7 @@ class Crowd:
         return [*map(self._locations.get, transactions)]
 
     def waits(self, transaction):
-        return transaction in self.mempool
+        return self.mempool.is_circulating(transaction)
 
     async def submit(self, data):
         transaction = read(data, self.spec.chain_id)
@@ -217,7 +217,7 @@ class Crowd:
         storage = apply_seed(settle_sessions(self.storage, self.slot, HOUR_SLOTS, paid), self.slot, seed)
         self.storage = apply_events(storage, events, self.slot, self.registry, NETWORK)
         self.counts.update(calls=len(chosen), rewarded=len(paid))
-        self.mempool.settle({sender: await self.account_of(sender) for sender in self.mempool.senders}, self.slot)
+        self.mempool.settle({sender: await self.account_of(sender) for sender in self.mempool.watched}, self.slot)
         for member in self.members.values():
             if member.outbox._calls:
                 await member.outbox.settle()

@@ -19,8 +19,8 @@ from consensus.replicas.session_events import BUSY
 from node.chain import oracle_updates
 from node.chain.contract_calls import Order
 from node.chain.execution.genesis import ChainSpec
-from node.chain.execution.transactions import read, sign
-from node.chain.executor import PayloadRefusedError, WorkerCrashedError
+from node.chain.execution.transactions import hash_of, read, sign
+from node.chain.executor import ChainAccount, PayloadRefusedError, WorkerCrashedError
 from node.chain.follower import TOPIC, Chain
 from node.ethereum.secp256k1 import address_of
 from node.files.failures import load_failures
@@ -188,3 +188,22 @@ async def test_local_transaction_is_rebroadcast_with_backoff_until_included(harn
     harness.chain.mempool.settle({address_of(SECRET): (1, 10**18)})
     await trio.sleep(500)
     assert harness.told == [(slot, ours) for slot in (0, 2, 4, 8, 16, 32, 64, 96)]
+
+
+async def test_transaction_is_pending_again_when_a_block_without_it_wins(harness, monkeypatch):
+    sender, nonces = b"\2" * 32, {named(1): 1, named(2): 0}
+    data = sign(sender, harness.spec.chain_id, 0, address_of(SECRET), b"", 21_000)
+    harness.chain._on_delivered(Delivered(TOPIC, BUILDER.nodes[0], b"", BUILDER.nodes[0], data))
+    harness.follow, harness.lucid = AsyncMock(), AsyncMock(return_value=0)
+    harness.accounts = AsyncMock(side_effect=lambda name, whose: [ChainAccount(nonces[name], 10**18)] * len(whose))
+    monkeypatch.setattr(harness.chain, "_last_final", lambda: (0, named(0)))
+    for payload in nonces:
+        harness.head = lambda payload=payload: SimpleNamespace(payload=payload, slot=3, height=3)
+        await harness.chain._settle()
+    assert harness.chain.mempool.best(7) == [data]
+    assert harness.told == [MempoolChanged(is_empty=is_empty) for is_empty in (False, True, False)]
+    # A peer of an earlier release has dropped it for good, so the outbox must be able to gossip it again.
+    assert not harness.chain.waits(hash_of(data))
+    await harness.chain.submit(data)
+    assert harness.told[-1] == Publish(TOPIC, data)
+    assert harness.chain.waits(hash_of(data))

@@ -151,3 +151,49 @@ def test_eviction_does_not_depend_on_remembered_standings(monkeypatch: pytest.Mo
                 with suppress(MalformedError, DuplicateTransactionError):
                     pool.add(*one(sender, nonce, tip))
         assert usual.split() == forgetful.split()
+
+
+def test_transactions_of_an_orphaned_block_are_pending_again():
+    calls = [one(1, nonce) for nonce in range(5)]
+    pool = filled(*calls)
+
+    def follow(nonce):
+        return pool.settle(dict.fromkeys(pool.watched, (nonce, COINS)))
+
+    assert (follow(5), len(pool)) == (0, 0)
+    assert follow(3) == 2
+    assert pool.best(7) == [data for _, data in calls[3:]]
+    assert (follow(3), len(pool)) == (0, 2)
+    assert (follow(5), follow(0)) == (0, 5)
+    assert pool.best(7) == [data for _, data in calls]
+
+
+def test_orphaned_transaction_does_not_displace_its_replacement():
+    pool = filled(one(1, 0))
+    pool.settle({account(1): (1, COINS)})
+    pool.settle({})
+    pool.add(*(better := one(1, 0, tip=9, fee=2_000)))
+    pool.settle({account(1): (0, COINS)})
+    assert (pool.best(7), len(pool)) == ([better[1]], 1)
+
+
+@pytest.mark.parametrize("sent", [one(1, 0), one(1, 0, size=7)], ids=["the same", "another"])
+def test_sender_replaces_an_orphaned_transaction_at_the_same_fee(sent):
+    pool = filled(one(1, 0))
+    for nonce in (1, 0):
+        pool.settle({account(1): (nonce, COINS)})
+    pool.add(*sent)
+    assert (pool.best(7), len(pool)) == ([sent[1]], 1)
+    with pytest.raises(DuplicateTransactionError):
+        pool.add(*sent)
+    with pytest.raises(MalformedError, match="underpriced"):
+        pool.add(*one(1, 0, size=8))
+
+
+def test_included_transactions_are_forgotten_after_some_heads():
+    pool = filled(one(1, 0))
+    for _ in range(mempool.REMEMBERED_HEADS):
+        pool.settle({account(1): (1, COINS)})
+        assert pool.watched == {account(1)}
+    pool.settle({account(1): (1, COINS)})
+    assert pool.watched == set()
