@@ -268,14 +268,14 @@ class Engine:
     # ------------------------------------------------------------------ blocks
 
     def _build(
-        self, terms: PlainTerms, transactions: Sequence[bytes], optional: int = 0, limit_ms: int = 0
+        self, terms: PlainTerms, required: Sequence[bytes], optional: Sequence[bytes] = (), limit_ms: int = 0
     ) -> tuple[Digest, bytes]:
-        """Build a payload that omits as many of the last `optional` transactions as do not fit into `limit_ms`."""
+        """Build a payload from the `required` transactions, and from `optional` ones until `limit_ms` have passed."""
         asked = decode_terms(terms)
         parent = self._name(terms[0])
-        required = len(transactions) - optional
+        transactions = [*required, *optional]
         while True:
-            offered = _while_time_remains(transactions, required, limit_ms)
+            offered = _while_time_remains(transactions, len(required), limit_ms)
             name, block = self._evm.build(parent, attributes_of(asked, self._spec), offered)
             events = events_of(self._evm.get_built(name), asked.rules)
             payload = (

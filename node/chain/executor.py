@@ -154,8 +154,7 @@ class Executor(WorkerClient):
 
         Raises KeyError for an unknown parent.
         """
-        offered = [*transactions, *optional]
-        name, payload = await self.ask(Verbs.BUILD, encode_terms(terms), offered, len(optional), limit_ms)
+        name, payload = await self.ask(Verbs.BUILD, encode_terms(terms), list(transactions), list(optional), limit_ms)
         return name, payload
 
     async def validate(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:

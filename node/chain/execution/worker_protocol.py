@@ -39,7 +39,7 @@ class Verb(str, Generic[_Arguments, _Result_co]):  # noqa: SLOT000 - Generic sto
 class Verbs:
     """The execution worker's requests. Their handlers describe them. A leading Digest names a payload."""
 
-    BUILD: Final = Verb[[PlainTerms, Sequence[bytes], int, int], tuple[Digest, bytes]]("build")
+    BUILD: Final = Verb[[PlainTerms, Sequence[bytes], Sequence[bytes], int], tuple[Digest, bytes]]("build")
     VALIDATE: Final = Verb[[PlainTerms, Digest, bytes], None]("judge")
     VALIDATE_OLD: Final = Verb[[PlainTerms, Digest, bytes], None]("judge_old")
     REPLAY: Final = Verb[[bytes], None]("replay")

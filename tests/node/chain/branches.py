@@ -5,6 +5,7 @@ from random import Random
 
 import trio
 
+from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Address, Digest, Millis
 from node.chain.contract_calls import HeadAnchoredLog, SessionClosedLog, SessionOpenedLog, decode_anchor_event
 from node.chain.execution.evm import Attributes, Evm, Grant
@@ -23,6 +24,11 @@ SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
 SECRET, OTHER = b"\1" * 32, b"\2" * 32
 ME = address_of(SECRET)
 LEADER = Address(b"\x99" * 20)
+
+
+def terms(parent: Digest, slot: int, *grants: Address, recipient: Address = LEADER) -> PayloadAttributes:
+    """Return the attributes of a payload that pays no reward."""
+    return PayloadAttributes(parent, slot, named(slot), recipient, named(100 + slot), grants, None, ())
 
 
 class Branches:

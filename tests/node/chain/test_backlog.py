@@ -8,7 +8,6 @@ import pytest
 
 from consensus.blocks.actions import BuildPayload
 from consensus.blocks.block import GENESIS_PAYLOAD
-from consensus.blocks.payload import PayloadAttributes
 from consensus.params import DEVNET, MAINNET
 from node.chain import engine, oracle_updates
 from node.chain.contract_calls import Order
@@ -18,16 +17,12 @@ from node.chain.execution.transactions import read, sign
 from node.chain.follower import Chain
 from node.ethereum.secp256k1 import address_of
 from node.runtime.log import EventLog
-from tests.consensus.worlds import named
+from tests.node.chain.branches import terms
 from tests.node.chain.governance_hall import SPEC, Direct
 
 PROPOSER, SENDER = b"\1" * 32, b"\2" * 32
 PAYEE = address_of(b"\3" * 32)
 BACKLOG, OWN_CALLS = 12, 2
-
-
-def terms(parent, slot, *grants):
-    return PayloadAttributes(parent, slot, named(slot), address_of(PROPOSER), named(100 + slot), grants, None, ())
 
 
 class SlowEvm(Evm):
@@ -62,7 +57,7 @@ async def drain(params, cost_ms, folder, monkeypatch):
     blocks = []
     while waiting := len(chain.mempool):
         assert len(blocks) < BACKLOG, "the backlog does not shrink"
-        asked, began_ms = terms(head, 2 + len(blocks)), evm.now_ms
+        asked, began_ms = terms(head, 2 + len(blocks), recipient=address_of(PROPOSER)), evm.now_ms
         await chain._build(BuildPayload(7, asked, None))
         _, head, payload = host.submit.call_args.args[0]
         await executor.validate(asked, head, payload)

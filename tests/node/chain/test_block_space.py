@@ -36,7 +36,7 @@ class Blocks:
     def add(self):
         chosen = self.pool.best(7)
         self.nonces.update(self.sent[name].sender for name in chosen)
-        self.pool.settle({sender: (self.nonces[sender], 10**18) for sender in self.pool.senders})
+        self.pool.settle({sender: (self.nonces[sender], 10**18) for sender in self.pool.watched})
         return chosen
 
 

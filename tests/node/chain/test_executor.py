@@ -16,24 +16,14 @@ from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE
 from node.chain.contract_calls import SessionOpenedLog, decode_anchor_event, open_session
-from node.chain.execution.genesis import ChainSpec
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.executor import Executor, PayloadRefusedError, WorkerCrashedError
-from node.ethereum.secp256k1 import address_of
 from node.exits import UnavailableError
 from node.runtime import worker_rpc
 from tests.consensus.worlds import named
+from tests.node.chain.branches import ME, SECRET, SPEC, terms
 
 pytestmark = pytest.mark.component
-
-SPEC = ChainSpec(1_280, 1_800_000_000, (), 5)
-SECRET = b"\1" * 32
-ME = address_of(SECRET)
-LEADER = Address(b"\x99" * 20)
-
-
-def terms(parent: Digest, slot: int, *grants: Address) -> PayloadAttributes:
-    return PayloadAttributes(parent, slot, named(slot), LEADER, named(100 + slot), grants, None, ())
 
 
 def opening(nonce: int, number: int = 0) -> bytes:
