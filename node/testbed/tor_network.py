@@ -51,7 +51,14 @@ from consensus.time_units import DAY_S
 from node.files.file_lock import file_lock
 from node.net.endpoints import PATH_BYTES_MAX
 from node.runtime.nursery import bare_nursery
-from node.tor.control import TorClosedError, TorCommandError, TorControl, TorUnreachableError, open_control
+from node.tor.control import (
+    UNKNOWN_RELAY,
+    TorClosedError,
+    TorCommandError,
+    TorControl,
+    TorUnreachableError,
+    open_control,
+)
 from node.tor.process import OWN_TORRC_ONLY
 from pipeline.child import Child, child
 from pipeline.patience import move_on_when_stalled
@@ -82,7 +89,6 @@ _RENEWAL_S: Final = 180 * DAY_S
 _STEP_S: Final = 0.1
 """Polling interval for a starting tor. There is no notification when its socket appears."""
 _STAGE_S: Final = 120.0
-_UNKNOWN_RELAY: Final = 552
 
 _NETWORK: Final = """\
 DirAllowPrivateAddresses 1
@@ -428,7 +434,7 @@ async def _begin_circuit_when_known(control: TorControl, relays: Sequence[str]) 
         try:
             await control.begin_circuit(relays)
         except TorCommandError as error:
-            if error.code != _UNKNOWN_RELAY:
+            if error.code != UNKNOWN_RELAY:
                 raise
             await trio.sleep(_STEP_S)
         else:

@@ -34,6 +34,7 @@ from node.tor.wire import ControlProtocolError, ControlReply, ReplyParser, TorEv
 ANSWER_S: Final = 30.0
 """Reply timeout. tor normally replies within milliseconds, so a long silence means that it has hung."""
 COLLISION: Final = 550
+UNKNOWN_RELAY: Final = 552
 _DEFENCE: Final = "PoWDefensesEnabled=1 PoWQueueRate=20 PoWQueueBurst=100"
 """Proof-of-work defence: under load, clients are queued and ordered by effort. tor's default of 250 requests a second
 suits a server. Each request costs tor 2 ms on a fast CPU, and our handshake costs more. A node has about a hundred

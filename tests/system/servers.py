@@ -15,7 +15,7 @@ import trio
 from node.appliance.access_units import ACCESS
 from node.runtime.nursery import bare_nursery
 from node.testbed.tor_browser import PREFERENCES
-from node.tor.control import TorCommandError, open_control
+from node.tor.control import UNKNOWN_RELAY, TorCommandError, open_control
 from tests.system.booted import ROOT, USER, booted
 from tests.system.link_guest import LIVE, TorWindow
 from tests.system.manual import recipe
@@ -190,8 +190,9 @@ async def _keep_relays_busy(private_tor):
             for link in permutations(relays.values(), 2):
                 try:
                     circuits.append(await control.begin_circuit(link))
-                except TorCommandError:
-                    if relays["authority"] not in link:  # the network's first consensus may omit the authority
+                except TorCommandError as error:
+                    # The network's first consensus may omit the authority.
+                    if error.code != UNKNOWN_RELAY or relays["authority"] not in link:
                         raise
             assert circuits
             await trio.sleep(3)
