@@ -18,6 +18,8 @@ import lmdb
 import pytest
 import trio
 
+from consensus.blocks.block import read_block
+from consensus.blocks.compression import expand
 from netsim.blocks import chunks_of
 from netsim.forecast.choices import YEAR_HOURS, compare, creation_steps
 from netsim.forecast.club_runs import simulate_choices
@@ -117,14 +119,20 @@ async def record_an_hour(home, epoch_s):
 
 
 def stored_block_bytes(home):
-    """Return the blocks' share of the pages that the store uses."""
-    tables = Counter()
+    """Return the share of the store's pages that the chain takes, with one block for each slot.
+
+    Where a leader is late, others propose too. Their blocks are stored only until finality, so they are no growth.
+    """
+    tables, by_slot = Counter(), {}
     with lmdb.open(str(home / "store"), readonly=True) as store, store.begin() as rows:
         for key, value in rows.cursor():
-            tables[key.partition(b"\0")[0][1:]] += len(key) + len(value)
+            table = key.partition(b"\0")[0][1:]
+            tables[table] += len(key) + len(value)
+            if table == b"blocks":
+                by_slot[read_block(expand(value)).header.slot] = len(key) + len(value)
         used = store.stat()
     pages = used["branch_pages"] + used["leaf_pages"] + used["overflow_pages"]
-    return pages * used["psize"] * (tables[b"blocks"] + tables[b"heights"] + tables[b"chain"]) / tables.total()
+    return pages * used["psize"] * (sum(by_slot.values()) + tables[b"heights"] + tables[b"chain"]) / tables.total()
 
 
 async def read_meters(homes, nodes):
@@ -177,6 +185,7 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         home = Home(homes.path(nodes - 1))
         grown += count_session_calls(home, grown["height"])
         grown["chain"] = pruned_bytes(home, grown["height"]) + grown["blocks"]
+        print(f"{nodes} nodes, in {EPOCHS} epochs: {dict(grown)}")
         grown["idle traffic"] = EPOCHS * (before - idle)["traffic"]
         measured = {figure: round(grown[figure] / EPOCHS) for figure in expected}
         print(f"{nodes} nodes, an hour: measured {measured}, forecast {expected}")
