@@ -18,6 +18,7 @@ from tests.contracts.world import ACCOUNTS, SPEC
 from tests.oracle import fuzz
 from tests.oracle.bytecode import CREATE, CREATE2, INITCODE_BYTES_MAX, creates
 from tests.oracle.eels import ROOTS, Comparison, Disagreement, Oracle, replayed, running
+from tests.seeds import each_seed
 from tests.vectors.payloads import BEACON_ROOTS, BLOCK_HASHES, BLOCKS, NEWCOMER, TransactionSigner, recorded, slots
 
 pytestmark = [pytest.mark.component, pytest.mark.extended]
@@ -49,7 +50,7 @@ def test_chain_with_current_contracts_matches_eels(oracle: Oracle) -> None:
         assert view.call(Address(NEWCOMER.address), address, word.to_bytes(32, "big")).output == answer
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [*range(2), *each_seed(2, 2, pytest.mark.long)])
 def test_random_contract_calls_match_eels(oracle: Oracle, seed: int) -> None:
     tally = fuzz.calls(oracle, seed, blocks=4, size=30)
     assert 0.2 < tally.failed / tally.transactions < 0.8
@@ -57,7 +58,7 @@ def test_random_contract_calls_match_eels(oracle: Oracle, seed: int) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:SELFDESTRUCT:DeprecationWarning")
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(3), *each_seed(3, 3, pytest.mark.long)])
 def test_random_bytecode_matches_eels(oracle: Oracle, seed: int) -> None:
     tally = fuzz.code(oracle, seed, blocks=4, size=30)
     assert 0.2 < tally.failed / tally.transactions < 0.8

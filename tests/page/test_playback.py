@@ -104,7 +104,7 @@ async def check_playing(page: Browser) -> None:
     await page.press("#play")
 
 
-@pytest.mark.parametrize("kind", ["chromium", "firefox"])
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
 async def test_page_plays_a_recording_with_its_audit_trail(kind: str, tmp_path: Path) -> None:
     made = session()
     remarks = Remarks(made.opening.session, LABEL, ((100_000, "שלום 12"), (1000, MARKUP)), secret=made.terms.secret)

@@ -9,7 +9,7 @@ from PIL import Image
 from node.sharing.links.gateway_connections import GatewayConnection
 from tests.system.link_guest import LIVE, PRESS, RELEASE, expect, keys, working
 from tests.system.waiting import awaited
-from tests.windowed import BROWSERS, set_key_repeat
+from tests.windowed import set_key_repeat
 
 pytestmark = pytest.mark.system
 PASTE_KEY = [["k", "v", "c"], "waited"]
@@ -183,7 +183,7 @@ async def check_disconnect_waits_for_the_last_input(guest, network):
     await window.until("document.body.innerText.includes('You have disconnected') && !lucid.inputLoss")
 
 
-@pytest.mark.parametrize("kind", BROWSERS)
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
 async def test_desktop_applies_a_prefix_of_the_input_until_the_guest_continues(kind, tmp_path, monkeypatch):
     network = Network(monkeypatch)
     async with working(tmp_path, kind) as guest:

@@ -37,6 +37,7 @@ from node.store import Delete, Put
 from node.testbed.doubles.memory_store import MemoryStore
 from tests.consensus.worlds import named
 from tests.node.chain.branches import ME, OTHER, SECRET, SPEC, Branches, outbox
+from tests.seeds import each_seed
 
 pytestmark = pytest.mark.component
 
@@ -152,7 +153,7 @@ def test_transfer_is_made_once_when_its_nonce_is_taken() -> None:
 PAYEE = Address(b"\x77" * 20)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", [*range(8), *each_seed(8, 12, pytest.mark.long)])
 async def test_each_payee_is_paid_exactly_once_despite_reorgs(seed: int) -> None:
     dice, chain, store = Random(seed), Branches(), MemoryStore()
     box, forks, payees = outbox(store, chain), [chain.head], list[Address]()
@@ -329,7 +330,7 @@ def test_reverted_call_is_retried_then_marked_failed() -> None:
     run_with_outbox(work)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", [*range(8), *each_seed(8, 12, pytest.mark.long)])
 def test_calls_are_included_once_and_in_order_under_random_faults(seed: int) -> None:
     """Mixes reorgs, nonce conflicts, restarts, empty blocks and lost mempools in random order."""
 

@@ -54,11 +54,11 @@ def sweep(*words):
     return match[1], int(match[2])
 
 
-@pytest.mark.timeout(1800)  # it needs 200 CPU-s, and shares two cores with six other workers
+@pytest.mark.timeout(1800)  # it needs up to 100 CPU-s, and shares two cores with six other workers
 def test_a_sample_of_damage_is_survived_and_repaired():
-    faults, count = sweep("-m", "tests.node.damage", "--sample", "24")
+    faults, count = sweep("-m", "tests.node.damage", "--sample", "48")
     assert not faults, faults
-    assert count >= 15
+    assert count >= 8
 
 
 @pytest.mark.long

@@ -21,7 +21,8 @@ def in_test_folder(tmp_path, monkeypatch):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.timeout(1800)  # it needs up to 100 CPU-s, and may get a fifth of a core
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_short_lifetimes_keep_the_promises(seed):
     live(seed, lifetimes=4, steps=20)
 

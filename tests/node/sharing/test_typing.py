@@ -110,7 +110,7 @@ async def session(kind: str, folder: Path) -> AsyncIterator[Session]:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("kind", BROWSERS)
+@pytest.mark.parametrize("kind", ["firefox", pytest.param("chromium", marks=pytest.mark.long)])
 async def test_text_and_shortcuts_arrive_from_every_guest_keyboard_state(kind: str, tmp_path: Path) -> None:
     """Each guest state is paired with one owner state. test_x11_input.py sends the same messages in all the others.
 
@@ -155,7 +155,7 @@ async def check_toolbar_by_keyboard(guest: Session) -> None:
     assert names_of(await guest.received([38])) == ["Tab", "a"]
 
 
-@pytest.mark.parametrize("kind", BROWSERS)
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
 async def test_typing_works_after_each_control_and_wheel_keeps_modifiers(kind: str, tmp_path: Path) -> None:
     async with session(kind, tmp_path) as guest:
         window = guest.window
