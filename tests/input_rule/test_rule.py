@@ -22,7 +22,7 @@ def script(tmp_path_factory):
     return path
 
 
-@pytest.mark.parametrize("seed", [*range(3), *each_seed(3, 21, pytest.mark.long)])
+@pytest.mark.parametrize("seed", [*range(6), *each_seed(6, 18, pytest.mark.long)])
 def test_rule_holds_under_overlapping_causes(script, seed):
     """Each six seeds have all causes between them."""
     causes = Random(seed // 6).sample(CAUSES, len(CAUSES))[seed % 6 :: 6]

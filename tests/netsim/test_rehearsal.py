@@ -15,7 +15,6 @@ from netsim.rehearsal import NODES, Rehearsal, RehearsalResult, rehearse
 from node.net.host import Host
 from node.overlay.feeds.reconcile import Reconciler
 from tests.netsim.command_lines import ROOT
-from tests.seeds import each_seed
 
 pytestmark = pytest.mark.component
 
@@ -41,7 +40,7 @@ def test_rehearsal_is_independent_of_process_and_hash_seed() -> None:
     assert results[0]["rehearsals"][0]["digest"] == rehearse(1, 6, 10).digest
 
 
-@pytest.mark.parametrize("seed", [*range(3), *each_seed(3, 3, pytest.mark.long)])
+@pytest.mark.parametrize("seed", range(6))
 def test_hosts_converge_after_faults(seed: int) -> None:
     told = rehearse(seed, 5 + 3 * seed, 25)
     assert told.complaints == ()
