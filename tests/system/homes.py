@@ -14,6 +14,7 @@ from consensus.params import RULES_2
 from node.cli import main
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
+from node.health.finality import describe_finality
 from node.testbed.cli_runner import command
 from node.testbed.devnet import Devnet
 from node.tor.control import open_control
@@ -151,6 +152,16 @@ async def poll_until(
                 responses += [reply] if not responses or reply != responses[-1] else []
             await trio.sleep(QUICK_POLL_S)
     return responses
+
+
+def advises_resuming(status: Reply) -> bool:
+    """Return whether a restored voter's status names `network resume-voting`, and its suspension has ended.
+
+    While the node replays the chain, the status says only that it is catching up, and the command is refused.
+    """
+    chain = status["chain"]
+    is_advised = any("resume-voting" in line for line in describe_finality(chain["finality"]))
+    return is_advised and chain["silent_until_hour"] is None
 
 
 async def verified_as_final(home: Path, session: str) -> Reply:

@@ -22,7 +22,7 @@ from node.text.console import Console
 from node.tron.addresses import format_address
 from tests.system.command_cuts import machine_in
 from tests.system.cut_commands import AFTER_DAEMONS, PAYOUTS, RESTORED_VOTER, WITH_DAEMONS
-from tests.system.homes import Homes, typed
+from tests.system.homes import Homes, advises_resuming, typed
 from tests.system.power_cuts import LoopDisk, run, short_directory, without_syncs
 from tests.system.waiting import awaited
 
@@ -136,7 +136,7 @@ async def _resume_voting(machine):
         home.settings.write_text(settings)
         await typed(home.path, "network", "join", str(peer.network))
         async with homes.daemon(0):
-            await homes.until(0, lambda status: status["chain"]["silent_until_hour"] is None)
+            await homes.until(0, advises_resuming)
             await run_beside_daemons(machine, RESTORED_VOTER, known)
     assert known["last"]["resumed"]
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.homes import Homes, typed
+from tests.system.homes import Homes, advises_resuming, typed
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock, pytest.mark.long]
 
@@ -41,6 +41,7 @@ async def test_only_voter_waits_on_a_stale_chain_and_resumes_on_the_current_one(
         assert chain["finality"]["unconfirmed"]
         async with homes.daemon(CURRENT):
             await final_after(FOUNDER, final - 1)
+            await homes.until(FOUNDER, advises_resuming)
             assert (await typed(home, "network", "resume-voting", "--yes"))["resumed"]
             for number in (CURRENT, STALE):
                 await final_after(number, epoch)

@@ -11,7 +11,7 @@ import trio
 
 from node.exits import NO, UNAVAILABLE, USAGE
 from tests.system.devnets import TIMING, printed
-from tests.system.homes import Homes, Reply, poll_until, typed
+from tests.system.homes import Homes, Reply, advises_resuming, poll_until, typed
 from tests.system.waiting import within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -36,10 +36,7 @@ async def check_stall_and_resume(homes: Homes, ids: list[str]) -> None:
         assert [node[:12] in line for node in ids] == [True, False, True]
         assert "start or restore them" in line
 
-    await homes.until(
-        2,
-        lambda status: (status["chain"]["finality"]["unconfirmed"], status["chain"]["silent_until_hour"]) == (1, None),
-    )
+    assert (await homes.until(2, advises_resuming))[-1]["chain"]["finality"]["unconfirmed"] == 1
     assert await typed(third, "network", "resume-voting", "--yes") == {"resumed": True}
     epoch = (await homes.until(1, bool))[-1]["hour"]
     await homes.until(1, lambda status: status["chain"]["final_hour"] > epoch)
