@@ -15,11 +15,12 @@ from hypothesis import HealthCheck, settings
 
 from node.net.leaks import forbid_leaks
 from tests.alarm import cancel_first
+from tests.deferred import is_deferred
 from tests.derived_keys import remember_derived_keys
 from tests.examples import EXAMPLES
 from tests.needs import parts_of
 from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
-from tests.selection import ALL, DEFAULT, MARKERS, TIERS, is_extended, is_traced
+from tests.selection import ALL, DEFAULT, LONG, MARKERS, TIERS, is_extended, is_traced
 
 pytest_plugins = ["tests.browser_evidence", "tests.library_caches", "tests.processes"]
 # The support modules in the subdirectories assert too, and their failures should show the values.
@@ -54,8 +55,12 @@ def pytest_configure(config: pytest.Config) -> None:
     for marker in MARKERS:
         config.addinivalue_line("markers", marker)
     if not config.option.markexpr:
-        is_selection = config.args_source is pytest.Config.ArgsSource.ARGS or config.option.keyword
-        config.option.markexpr = (ALL if is_selection else DEFAULT).marks
+        config.option.markexpr = (ALL if _is_selection(config) else DEFAULT).marks
+
+
+def _is_selection(config: pytest.Config) -> bool:
+    """Return whether the command line chooses tests by a path or a keyword."""
+    return config.args_source is pytest.Config.ArgsSource.ARGS or bool(config.option.keyword)
 
 
 def guard_tor() -> None:
@@ -88,6 +93,10 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     is_system = item.get_closest_marker("system") is not None
     if is_extended(item.nodeid, is_system=is_system, has_needs=lambda: parts_of(item)):
         item.add_marker("extended")
+    if is_deferred(item.nodeid):
+        item.add_marker("deferred")
+        if item.config.option.markexpr == LONG.marks or not _is_selection(item.config):
+            item.add_marker("long")
     if is_traced(item.nodeid):
         item.add_marker("traced")
         if {"EXAMPLES", "run_state_machine_as_test"} & vars(item.module).keys():  # type: ignore[attr-defined]

@@ -5,7 +5,7 @@ with its own command line, environment, files and session, and it starts its chi
 a fork cannot imitate, for example one with other limits, namespaces or Python settings, starts as usual.
 
 Forks share their hash seed, skip the teardown of their modules, and have one extra child: their own server. Tests that
-depend on any of this, or on start-up, have the marker `real_start`. Long tests always get real starts.
+depend on any of this, or on start-up, have the marker `real_start` or `long`.
 
 The server runs this file, so it must not import pytest, or anything else that would change a program's behaviour.
 """

@@ -111,7 +111,8 @@ class Processes:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        is_real = item.get_closest_marker("real_start") or item.get_closest_marker("long")
+        is_long = item.get_closest_marker("long") and not item.get_closest_marker("deferred")
+        is_real = is_long or item.get_closest_marker("real_start")
         with fork_server.real_starts() if is_real else nullcontext():
             return (yield)
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tests.costs import ROOT, costly_files
+from tests.deferred import deferred_files, is_deferred
 from tests.features import FEATURE_FILES, is_feature_test
 
 
@@ -43,7 +44,7 @@ COMPONENT: Final = Tier(
     has_coverage=True,
 )
 SYSTEM: Final = Tier("the system tests", "system and not long", lambda _, text: "mark.system" in text)
-LONG: Final = Tier("the long tests", "long", lambda _, text: "mark.long" in text)
+LONG: Final = Tier("the long tests", "long", lambda file, text: "mark.long" in text or file in deferred_files())
 TIERS: Final = {
     "unit": UNIT,
     "component": COMPONENT,
@@ -56,6 +57,7 @@ TIERS: Final = {
 
 MARKERS: Final = (
     "long: a long demonstration or exhaustive matrix, run only by `./lucid test long`",
+    "deferred: long only because of its cost, and part of any selection; set automatically (see tests/deferred.py)",
     "wall_clock: needs consensus votes to arrive within short real-time slots (see tests/scheduling.py)",
     "extended: left out of `./lucid test`; set automatically, and by hand on tests that need root",
     "needs(*signs): needs programs of which its code shows no sign (see tests/needs.txt)",
@@ -223,4 +225,5 @@ def count_left_out(test_ids: Iterable[str]) -> int:
         if file not in LINTED and not _LONG_TIER.search(text):
             definitions = (block for block in text.split("\n\n\n") if "@pytest.mark.long" not in block)
             functions |= {f"{file}::{match[1]}" for block in definitions if (match := _TEST_FUNCTION.search(block))}
+    functions = {function for function in functions if not is_deferred(function)}
     return len(functions - {test_id.partition("[")[0] for test_id in test_ids})

@@ -16,6 +16,7 @@ from importlib.util import find_spec
 import pytest
 
 from node.cli import parser
+from tests.deferred import deferred_tests
 from tests.selection import LONG
 from tests.system.manual import PAGES, ROOT, recipe
 
@@ -161,10 +162,12 @@ def test_long_tests_refer_to_nothing_that_is_gone():
     assert not stale, "\n".join(stale)
 
 
-def test_long_tests_can_be_imported_and_find_their_fixtures():
+def test_long_tests_can_be_imported_find_their_fixtures_and_include_the_deferred_ones():
     command = [sys.executable, "-m", "pytest", "-q", "--setup-plan", "--assert=plain", "-m", LONG.marks]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout[-5000:] + result.stderr
+    gone = [test for test in deferred_tests() if not re.search(rf"{re.escape(test)}(?!\w)", result.stdout)]
+    assert gone == [], "correct tests/deferred.txt"
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ import pytest
 
 from tests.__main__ import Outcome, counts, plan, total
 from tests.costs import ROOT, Cost, beyond_share, by_file, costly_files, read_costs, stored_costs, write_costs
+from tests.deferred import deferred_tests
 from tests.features import FEATURE_TESTS, FEATURES, is_feature_test
 from tests.selection import ALL, DEFAULT, EXTENDED, LINTED, LONG, MEASURING, TIERS, count_left_out, is_extended
 from tools.tasks import LINT_CHECKS
@@ -111,6 +112,26 @@ def test_stored_costs_describe_the_present_files() -> None:
     measured = {file for file in files if not re.search(r"mark\.long", (ROOT / file).read_text())}
     changed = (stored_costs().keys() - files) | (measured - stored_costs().keys())
     assert len(changed) <= UNMEASURED_FILES_MAX, "run ./lucid test all, then .venv/bin/python -m tests.costs"
+
+
+def test_no_deferred_test_is_a_quick_one_or_would_run_alone() -> None:
+    assert [test for test in deferred_tests() if is_feature_test(test) or test.startswith(MEASURING)] == []
+
+
+@pytest.mark.component
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("tier", "is_selected", "is_included"),
+    [(ALL, False, False), (ALL, True, True), (LONG, False, True), (LONG, True, True)],
+    ids=["all", "selection", "long", "long selection"],
+)
+def test_only_the_run_of_a_whole_tier_leaves_a_deferred_test_to_the_long_tier(tier, is_selected, is_included) -> None:
+    test = min(deferred_tests())
+    file = test.partition("::")[0]
+    choice = [file] if is_selected else ["-o", f"testpaths={file}"]
+    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-m", tier.marks, *choice]
+    collected = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True).stdout
+    assert (test in collected) == is_included
 
 
 SUITE = """
