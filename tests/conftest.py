@@ -93,7 +93,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     is_system = item.get_closest_marker("system") is not None
     if is_extended(item.nodeid, is_system=is_system, has_needs=lambda: parts_of(item)):
         item.add_marker("extended")
-    if is_deferred(item.nodeid):
+    if is_deferred(item.nodeid) and not item.get_closest_marker("long"):
         item.add_marker("deferred")
         if item.config.option.markexpr == LONG.marks or not _is_selection(item.config):
             item.add_marker("long")

@@ -114,7 +114,7 @@ def test_stored_costs_describe_the_present_files() -> None:
     assert len(changed) <= UNMEASURED_FILES_MAX, "run ./lucid test all, then .venv/bin/python -m tests.costs"
 
 
-def test_no_deferred_test_is_a_quick_one_or_would_run_alone() -> None:
+def test_no_deferred_test_is_a_feature_test_or_would_run_alone() -> None:
     assert [test for test in deferred_tests() if is_feature_test(test) or test.startswith(MEASURING)] == []
 
 
@@ -132,6 +132,16 @@ def test_only_the_run_of_a_whole_tier_leaves_a_deferred_test_to_the_long_tier(ti
     command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-m", tier.marks, *choice]
     collected = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True).stdout
     assert (test in collected) == is_included
+
+
+@pytest.mark.component
+@pytest.mark.extended
+def test_case_with_its_own_long_marker_is_not_deferred() -> None:
+    """It would lose its real starts."""
+    function = "tests/node/lifetimes/test_lifetimes.py::test_short_lifetimes_keep_the_promises"
+    assert function in deferred_tests()
+    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-m", "long and not deferred", function]
+    assert function in subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True).stdout
 
 
 SUITE = """
