@@ -54,6 +54,14 @@ def sweep(*words):
     return match[1], int(match[2])
 
 
+@pytest.mark.timeout(900)  # building the used data directory takes most of the time
+def test_the_sweep_knows_every_file_of_a_used_data_directory():
+    """A new kind of file fails here until the sweep damages it, or NOT_SWEPT gives the reason why it does not."""
+    faults, count = sweep("-m", "tests.node.damage", "machines:emptied", "redo:removed")
+    assert not faults, faults
+    assert count == 2
+
+
 @pytest.mark.timeout(1800)  # it needs up to 100 CPU-s, and shares two cores with six other workers
 def test_a_sample_of_damage_is_survived_and_repaired():
     faults, count = sweep("-m", "tests.node.damage", "--sample", "48")
