@@ -31,7 +31,7 @@ from node.health.doctor import status_findings
 from node.home.data_directory import Home
 from node.network_spec.consensus_rules import chain_law_of
 from node.network_spec.membership import load
-from node.overlay.expected_traffic import idle_bytes
+from node.overlay.expected_traffic import EPOCH_WEIGHT, idle_bytes
 from node.store.chainrows import open_rows
 from node.testbed.cli_runner import command
 from tests.bench.club import pruned_bytes
@@ -136,15 +136,41 @@ def stored_block_bytes(home):
 
 
 async def read_meters(homes, nodes):
-    """Return the means over the members, and the height and stored blocks of the last."""
+    """Return the means over the members, and the slot, height and stored blocks of the last."""
     meters = Counter()
     for number in range(nodes):
         status = (await homes.until(number, bool))[-1]
         traffic = status["traffic"]["sent"] + status["traffic"]["received"]
         meters.update(traffic=traffic / nodes, replicas=status["replica_bytes"] / nodes)
     meters["blocks"] = stored_block_bytes(homes.path(number))
-    meters["height"] = status["chain"]["height"]
+    meters["height"], meters["slot"] = status["chain"]["height"], status["chain"]["slot"]
     return meters
+
+
+def count_proposals(home, slots):
+    """Count the blocks of these slots, including the losing ones, which are stored until finality."""
+    with lmdb.open(str(home / "store"), readonly=True) as store, store.begin() as rows:
+        blocks = (value for key, value in rows.cursor() if key.partition(b"\0")[0][1:] == b"blocks")
+        return sum(read_block(expand(block)).header.slot in slots for block in blocks)
+
+
+async def measure_idle_traffic(homes, nodes, epoch_s):
+    """Return the least and the most that a member's traffic can be in an idle epoch with one block in each slot.
+
+    The number of blocks depends on the machine's load. Where a leader is late, others propose too, and every proposal
+    is gossiped. Most of the traffic grows with the proposals, but keep-alives do not, so the result lies between the
+    traffic as measured and the traffic scaled by the proposals. The two are equal if every leader was on time.
+    """
+    first = await read_meters(homes, nodes)
+    await trio.sleep(epoch_s)
+    last = await read_meters(homes, nodes)
+    slots = range(first["slot"] + 1, last["slot"] + 1)
+    proposals = count_proposals(homes.path(nodes - 1), slots)
+    traffic = last["traffic"] - first["traffic"]
+    print(f"{nodes} idle nodes: {traffic:.0f} bytes for {proposals} blocks in {len(slots)} slots")
+    epochs = len(slots) / EPOCH_SLOTS
+    scaled = traffic * (EPOCH_SLOTS + EPOCH_WEIGHT) / (proposals + EPOCH_WEIGHT * epochs)
+    return sorted((traffic / epochs, scaled))
 
 
 def count_session_calls(home, blocks):
@@ -171,8 +197,7 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
             club = describe(homes.folder, nodes, f"slot_s = {slot_s}\nera_hours = 3\n")
             members = await follow_steps(homes, club, daemons)
             await homes.until(nodes - 1, partial(is_settled, nodes=nodes))
-            idle = await read_meters(homes, nodes)
-            await trio.sleep(epoch_s)
+            least_idle, most_idle = await measure_idle_traffic(homes, nodes, epoch_s)
             before = await read_meters(homes, nodes)
             async with trio.open_nursery() as recorders:
                 for number in range(SESSIONS):
@@ -186,7 +211,7 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         grown += count_session_calls(home, grown["height"])
         grown["chain"] = pruned_bytes(home, grown["height"]) + grown["blocks"]
         print(f"{nodes} nodes, in {EPOCHS} epochs: {dict(grown)}")
-        grown["idle traffic"] = EPOCHS * (before - idle)["traffic"]
+        expected_idle = expected.pop("idle traffic")
         measured = {figure: round(grown[figure] / EPOCHS) for figure in expected}
         print(f"{nodes} nodes, an hour: measured {measured}, forecast {expected}")
         roles = {row["node"]: (row["role"], bool(row.get("no_vote"))) for row in listed}
@@ -198,5 +223,5 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         slots_led = f"{grown['height']} of {EPOCHS * EPOCH_SLOTS} slots led"
         # The estimate counts a copy for every mesh peer, but a router skips a message's author and its sender. Of
         # five copies among six nodes, that leaves 4.2 if the author's always arrives first, and 3.5 at the least.
-        assert 0.75 <= expected.pop("idle traffic") / measured.pop("idle traffic") <= 1.5, slots_led
+        assert 0.75 * least_idle <= expected_idle <= 1.5 * most_idle
         assert expected == pytest.approx(measured, rel=0.25), slots_led
