@@ -45,8 +45,8 @@ from tests.selection import (
     count_left_out,
 )
 
-LONG_TIMEOUT_S: Final = 1800
-"""Long tests wait for dozens of real epochs, which alone can outlast the timeout of the other tiers."""
+LONG_TIMEOUT_S: Final = 5400
+"""A last resort against hangs. A long test can need 800 CPU-s, and get a sixth of a core beside the other workers."""
 CORES_MAX: Final = 8
 """More workers would cost more in memory than they save."""
 WORKERS_PER_CORE: Final = 3
