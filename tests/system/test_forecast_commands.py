@@ -118,21 +118,28 @@ async def record_an_hour(home, epoch_s):
         await recorder.stdin.aclose()
 
 
-def stored_block_bytes(home):
-    """Return the share of the store's pages that the chain takes, with one block for each slot.
-
-    Where a leader is late, others propose too. Their blocks are stored only until finality, so they are no growth.
-    """
-    tables, by_slot = Counter(), {}
+def scan_store(home):
+    """Return the bytes of each table, the slot and bytes of each block, and the bytes of the store's used pages."""
+    tables, blocks = Counter(), []
     with lmdb.open(str(home / "store"), readonly=True) as store, store.begin() as rows:
         for key, value in rows.cursor():
             table = key.partition(b"\0")[0][1:]
             tables[table] += len(key) + len(value)
             if table == b"blocks":
-                by_slot[read_block(expand(value)).header.slot] = len(key) + len(value)
+                blocks.append((read_block(expand(value)).header.slot, len(key) + len(value)))
         used = store.stat()
     pages = used["branch_pages"] + used["leaf_pages"] + used["overflow_pages"]
-    return pages * used["psize"] * (sum(by_slot.values()) + tables[b"heights"] + tables[b"chain"]) / tables.total()
+    return tables, blocks, pages * used["psize"]
+
+
+def stored_block_bytes(home):
+    """Return the share of the store's pages that the chain takes, with one block for each slot.
+
+    Where a leader is late, others propose too. Their blocks are stored only until finality, so they are no growth.
+    """
+    tables, blocks, page_bytes = scan_store(home)
+    by_slot = dict(blocks)
+    return page_bytes * (sum(by_slot.values()) + tables[b"heights"] + tables[b"chain"]) / tables.total()
 
 
 async def read_meters(homes, nodes):
@@ -149,9 +156,8 @@ async def read_meters(homes, nodes):
 
 def count_proposals(home, slots):
     """Count the blocks of these slots, including the losing ones, which are stored until finality."""
-    with lmdb.open(str(home / "store"), readonly=True) as store, store.begin() as rows:
-        blocks = (value for key, value in rows.cursor() if key.partition(b"\0")[0][1:] == b"blocks")
-        return sum(read_block(expand(block)).header.slot in slots for block in blocks)
+    _, blocks, _ = scan_store(home)
+    return sum(slot in slots for slot, _ in blocks)
 
 
 async def measure_idle_traffic(homes, nodes, epoch_s):
@@ -223,5 +229,5 @@ async def test_printed_commands_create_the_club_that_was_forecast(nodes):
         slots_led = f"{grown['height']} of {EPOCHS * EPOCH_SLOTS} slots led"
         # The estimate counts a copy for every mesh peer, but a router skips a message's author and its sender. Of
         # five copies among six nodes, that leaves 4.2 if the author's always arrives first, and 3.5 at the least.
-        assert 0.75 * least_idle <= expected_idle <= 1.5 * most_idle
+        assert 0.75 * least_idle <= expected_idle <= 1.5 * most_idle, slots_led
         assert expected == pytest.approx(measured, rel=0.25), slots_led
